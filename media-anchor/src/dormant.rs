@@ -42,7 +42,8 @@ impl Dormant {
     /// Sets the streams (by `m=` line) of a call. Call it again when they change.
     ///
     /// # Errors
-    /// A port is in use, or there are too many sessions. The call then begins with its takeover.
+    /// A shard still has the call, a port is in use, or there are too many sessions. The call then begins
+    /// with its takeover.
     pub fn prepare(
         &mut self,
         call: SessionId,
@@ -63,7 +64,11 @@ impl Dormant {
     ) -> Result<(), MediaError> {
         // The lock is held throughout, so that no shard opens the session in between.
         let shared = Arc::clone(&self.shared);
-        let mut dormants = shared.dormants.lock();
+        let mut owners = shared.dormants.lock();
+        if owners.of_shards.contains(&call) {
+            return Err(MediaError::Unknown);
+        }
+        let dormants = &mut owners.dormant;
         match dormants.remove(&call) {
             Some(entry) => self.handle.insert(call, entry),
             None if dormants.len() >= SESSIONS_MAX => return Err(MediaError::TooManySessions),
@@ -118,7 +123,9 @@ impl Dormant {
     /// Closes the dormant session of a call that has ended. Does nothing if a shard has taken it
     /// over.
     pub fn dismiss(&mut self, call: SessionId) {
-        if let Some(entry) = self.shared.dormants.take(call) {
+        // The lock is held throughout, or the end could hit a session that a shard opens in between.
+        let mut owners = self.shared.dormants.lock();
+        if let Some(entry) = owners.dormant.remove(&call) {
             self.handle.insert(call, entry);
             self.handle.end(call);
         }

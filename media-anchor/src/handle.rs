@@ -42,8 +42,8 @@ impl Handle {
 
     /// Creates a session without streams. When all its endpoints are silent for `timeout`, this is
     /// reported. The time counts from the last packet or the last `remote`, once both endpoints of
-    /// a stream are known and a direction is on. An id must never be used again in the same
-    /// process.
+    /// a stream are known and a direction is on. A call that has left this node and comes back
+    /// may open its id again right after `close`.
     ///
     /// # Errors
     /// `Unknown` if the id is in use; `TooManySessions`.
@@ -53,7 +53,7 @@ impl Handle {
         }
         let count = self.shared.sessions.fetch_add(1, Ordering::Relaxed);
         // A dormant session exists if another node had the call.
-        let dormant = self.shared.dormants.take(id);
+        let dormant = self.shared.dormants.claim(id);
         let shard = self.shard;
         let command = match &dormant {
             Some(_) => Command::Adopt { id, shard, timeout },
@@ -66,9 +66,7 @@ impl Handle {
         };
         if posted.is_err() {
             self.shared.sessions.fetch_sub(1, Ordering::Relaxed);
-            if let Some(entry) = dormant {
-                self.shared.dormants.put_back(id, entry);
-            }
+            self.shared.dormants.give_back(id, dormant);
             return posted;
         }
         let entry = dormant.unwrap_or_default();
@@ -569,10 +567,14 @@ impl Handle {
     /// Ends the session, frees its ports and returns the counters. If a stream was in the kernel,
     /// the final counters follow as [`crate::Event::Final`].
     pub fn close(&mut self, id: SessionId) -> Vec<StreamStats> {
-        if self.sessions.contains_key(&id) {
-            self.shared.sessions.fetch_sub(1, Ordering::Relaxed);
+        if !self.sessions.contains_key(&id) {
+            return Vec::new();
         }
-        self.end(id)
+        self.shared.sessions.fetch_sub(1, Ordering::Relaxed);
+        let stats = self.end(id);
+        // The relay must get the end before a dormant session with this id.
+        self.shared.dormants.give_back(id, None);
+        stats
     }
 
     /// Ends a session, dormant or not, without changing the session count.

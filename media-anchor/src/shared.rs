@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use media_sockets::InternalNetwork;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -44,19 +44,31 @@ impl Shared {
 
 /// The sessions that are open for encrypted calls of other nodes (`dormant.rs`).
 #[derive(Default)]
-pub(crate) struct Dormants(Mutex<HashMap<SessionId, SessionPorts>>);
+pub(crate) struct Dormants(Mutex<Owners>);
+
+/// A call has one session in the relay: a dormant one, or that of a shard.
+#[derive(Default)]
+pub(crate) struct Owners {
+    pub(crate) dormant: HashMap<SessionId, SessionPorts>,
+    pub(crate) of_shards: HashSet<SessionId>,
+}
 
 impl Dormants {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<SessionId, SessionPorts>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Owners> {
         self.0.lock()
     }
 
-    /// Removes a dormant session, for the shard that takes its call over.
-    pub(crate) fn take(&self, id: SessionId) -> Option<SessionPorts> {
-        self.lock().remove(&id)
+    /// Gives an id to a shard, with the dormant session if there is one.
+    pub(crate) fn claim(&self, id: SessionId) -> Option<SessionPorts> {
+        let mut owners = self.lock();
+        owners.of_shards.insert(id);
+        owners.dormant.remove(&id)
     }
 
-    pub(crate) fn put_back(&self, id: SessionId, ports: SessionPorts) {
-        self.lock().insert(id, ports);
+    /// Ends a claim. A shard that could not use the dormant session passes it back.
+    pub(crate) fn give_back(&self, id: SessionId, dormant: Option<SessionPorts>) {
+        let mut owners = self.lock();
+        owners.of_shards.remove(&id);
+        owners.dormant.extend(dormant.map(|ports| (id, ports)));
     }
 }

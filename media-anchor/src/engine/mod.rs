@@ -491,6 +491,9 @@ impl Engine {
     }
 
     fn open(&mut self, now: Instant, id: SessionId, shard: usize, timeout: Option<Duration>) {
+        // The call has come back while the flows of its closed session leave the kernel. The new session
+        // ignores their removal, which the kernel carries out before any later installation.
+        self.remove(id);
         let entry = self.sessions.vacant_entry();
         let Ok(slot) = u32::try_from(entry.key()) else { return };
         entry.insert(Session::new(id, shard, timeout, now));
@@ -598,19 +601,21 @@ impl Engine {
 
     /// Removes a closed session once none of its flows is in the kernel.
     fn finish(&mut self, id: SessionId) {
-        let Some(slot) = self.slot(id) else { return };
-        let Some(session) = self.sessions.get(slot as usize) else { return };
-        if !session.closing || session.has_kernel_flows() {
-            return;
+        if self.session_mut(id).is_some_and(|it| it.closing && !it.has_kernel_flows()) {
+            self.remove(id);
         }
+    }
+
+    /// Forgets a closed session, and reports the kernel's counters that are known by now.
+    fn remove(&mut self, id: SessionId) {
+        let Some(slot) = self.by_id.remove(&id) else { return };
+        let Some(session) = self.sessions.try_remove(slot as usize) else { return };
         if session.had_kernel_flows {
             let streams = session.stats();
             let event = Event::Final { session: id, streams };
             self.outputs.push_back(Output::Event { shard: session.shard, event });
         }
         self.dormant -= usize::from(session.shard == NO_SHARD);
-        self.sessions.remove(slot as usize);
-        self.by_id.remove(&id);
     }
 
     /// Removes dropped streams once none of their flows is in the kernel.

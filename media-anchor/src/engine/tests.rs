@@ -487,6 +487,22 @@ fn a_closed_session_ends_with_the_last_kernel_counters() {
 }
 
 #[test]
+fn a_call_that_comes_back_while_its_flows_leave_has_one_session() {
+    let mut bench = Bench::in_kernel();
+    bench.command(Command::Close { id: ID });
+    bench.open();
+    assert!(matches!(bench.events[..], [Event::Final { .. }]), "{:?}", bench.events);
+    bench.changes.clear();
+    for side in Side::BOTH {
+        bench.signal(side, &remote(endpoint(side), Latch::Auto));
+        bench.outcome(FlowOutcome::Removed(flow_id(side), FlowCounters::default()));
+    }
+    bench.talk();
+    bench.pass(500);
+    assert_eq!((bench.engine.len(), bench.installs().len()), (1, 2));
+}
+
+#[test]
 fn a_session_that_never_was_in_the_kernel_ends_at_once() {
     let mut bench = Bench::call(Latch::Auto);
     bench.command(Command::Close { id: ID });

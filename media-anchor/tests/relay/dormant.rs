@@ -9,7 +9,7 @@ use media_anchor::{
 };
 use media_crypto::srtp::Sender;
 use media_crypto::{MasterKey, Suite};
-use media_types::Keys;
+use media_types::{Keys, MediaError};
 
 use crate::secured::seal;
 use crate::steers;
@@ -64,12 +64,15 @@ fn packets_are_relayed_before_a_shard_has_the_call_and_afterwards() {
         bench.handle.remote(ID, 0, side, &known.remote.unwrap(), false).expect("takes it");
     }
     talk(2);
-    // The shard has the call now.
+    // The shard has the call now. A late view of the tables may still name its former node.
+    dormant.dismiss(ID);
+    assert_eq!(dormant.prepare(ID, &[]), Err(MediaError::Unknown));
     dormant.dismiss(ID);
     talk(3);
     until("the session counts", || bench.anchor.totals().sessions == 1);
     assert_eq!(bench.handle.close(ID)[0].a.packets, 3);
     until("the session is gone", || bench.anchor.totals().sessions == 0);
+    dormant.prepare(ID, &[]).expect("the call may come from another node again");
 }
 
 #[test]

@@ -50,7 +50,7 @@ struct DialogFollower {
     dormant: Option<Dormant>,
     /// Encrypted calls of other nodes that have sessions here.
     prepared: HashMap<DialogKey, ChangedStreams>,
-    /// Calls that this node has or had. Their sessions cannot be opened a second time.
+    /// Calls that this node has or had. They get no dormant session.
     ours: HashSet<DialogKey>,
     /// Address groups whose calls are prepared here.
     groups: BTreeSet<u32>,
