@@ -3,11 +3,12 @@
 use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
 
+use nix::sys::signal::Signal;
 use sbc_kit::again;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::groups;
 use sbc_tests::net::inside;
-use sbc_tests::three::{LONG, Plan, Three};
+use sbc_tests::three::{LONG, Load, Plan, Three};
 use sbc_tests::{can_make_namespaces, wait_for};
 
 /// A caller outside, at a port of its own, that calls the address of a group.
@@ -54,6 +55,34 @@ fn a_call_that_rings_during_a_move_a_drain_or_a_stop_is_answered_with_audio() {
         wait_for("the CDR", LONG, || (three.answered_cdrs().len() > done).then_some(()));
     }
     assert_eq!(three.answered_cdrs().into_values().collect::<Vec<_>>(), [1; 3]);
+}
+
+#[test]
+fn a_node_that_is_stopped_without_a_majority_hands_its_calls_over_when_one_is_back() {
+    if !can_make_namespaces("a stop without a majority") {
+        return;
+    }
+    let mut three = Three::with(Plan {
+        edit: |_, config| config.replace(r#"drain-time = "2s""#, r#"drain-time = "10m""#),
+        ..Plan::default()
+    });
+    let holder = three.holder();
+    let others = [holder % 3 + 1, (holder + 1) % 3 + 1];
+    let load = Load::start(&three, 4, 4);
+    let mut stopping = three.nodes[holder - 1].take().expect("the holder runs");
+    for other in others {
+        three.node(other).proc.signal(Signal::SIGSTOP);
+    }
+    stopping.proc.wait_output("released a floating address", LONG);
+    stopping.proc.signal(Signal::SIGTERM);
+    stopping.proc.wait_output("moved=false", LONG);
+
+    // These two are a majority only together, so the calls move by a drain and not by a takeover.
+    three.node(others[0]).proc.signal(Signal::SIGCONT);
+    assert!(stopping.proc.wait(LONG).success());
+    three.node(others[1]).proc.signal(Signal::SIGCONT);
+    three.wait_carried(&others, 4);
+    load.end(&three);
 }
 
 /// A trunk over TCP for numbers that begin with 5.

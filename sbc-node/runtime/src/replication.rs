@@ -1,5 +1,7 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
+mod moving_away;
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,8 +17,8 @@ use sbc_cdrs::ended::{self, EndedCalls, SearchRequest, Settler};
 use sbc_cdrs::sinks::Sinks;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
-    CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeId,
-    NodeState, ProposeError, Timer,
+    CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeState,
+    ProposeError, Timer,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
 use sbc_core::contract::{Duties, Input, ProxyKey};
@@ -43,7 +45,7 @@ use sbc_store::registrants::{PROBING_SHARD, Registrants};
 use sbc_store::shares::{INPUTS_MAX, ShareKeeper, ShareStats};
 use sbc_store::stats::StoreStats;
 use sbc_store::table_follower::{FollowerStats, TableFollower};
-use sbc_store::takeover::{Driver, KernelDevices, OwnVersion, TakeoverHandle, drained, regrouped};
+use sbc_store::takeover::{Driver, KernelDevices, OwnVersion, TakeoverHandle, regrouped};
 use sbc_store::user_follower::UserFollower;
 use sbc_store::versions::ClusterVersions;
 use tokio::runtime::Runtime;
@@ -56,8 +58,6 @@ use crate::{membership, peers};
 
 /// The time that a node may take to join its cluster. Not used by one that does not join.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
-/// The time that the transfer of the leadership may take before a stop.
-const HAND_ON: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The time that a removed node waits to leave the membership, and the time that the others then
 /// have to write that to disk.
@@ -521,58 +521,6 @@ impl Replication {
         let until = Instant::now() + SETTLE_WITHIN;
         while !self.ended.is_settled() && self.handle.lease_valid() && Instant::now() < until {
             std::thread::sleep(LOOK_EVERY);
-        }
-    }
-
-    /// Moves calls and addresses to the other nodes. True when nothing is left here; false if no
-    /// other node can take them, or if it takes longer than `within` and the [cloud's
-    /// time](Replication::cloud_time).
-    pub async fn move_away(&self, within: Duration) -> bool {
-        // A removed node was drained before or declared down: the others have its calls,
-        // and accept nothing from it.
-        if self.taken.is_removed() {
-            return true;
-        }
-        let id = self.handle.id();
-        let heir = self.handle.read(|tables| {
-            let other = |(other, node): &(NodeId, &sbc_cluster::Node)| {
-                *other != id && node.voter && node.is_eligible()
-            };
-            tables.nodes().find(other).map(|(other, _)| other)
-        });
-        let Some(heir) = heir.filter(|_| self.handle.lease_valid()) else { return false };
-        let hurry_at = Instant::now() + self.cloud_time();
-        let moved = tokio::time::timeout(within + self.cloud_time(), async {
-            self.hand_leadership_on(heir).await;
-            if let Err(error) = self.handle.propose_within(Command::drain(id, false), within).await
-            {
-                tracing::warn!(%error, "cannot drain");
-                return false;
-            }
-            let mut look = tokio::time::interval(LOOK_EVERY);
-            while !drained(&self.handle) {
-                // The calls are better off silent at another node than ended here.
-                if let Some(cloud) = self.cloud().filter(|_| Instant::now() >= hurry_at) {
-                    cloud.hurry();
-                }
-                look.tick().await;
-            }
-            true
-        });
-        moved.await.unwrap_or(false)
-    }
-
-    /// Transfers the leadership first, because losing the leader would cost the others an election.
-    async fn hand_leadership_on(&self, heir: NodeId) {
-        let until = Instant::now() + HAND_ON;
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        if self.handle.status().core.is_leader {
-            self.handle.transfer_leader(heir);
-        }
-        while self.handle.status().core.leader.is_none_or(|leader| leader == self.handle.id())
-            && Instant::now() < until
-        {
-            look.tick().await;
         }
     }
 

@@ -234,7 +234,7 @@ async fn supervise(
     let drain = context.running.load().config.node.drain_time;
     let cloud_time = context.cluster.as_ref().map(|c| c.cloud_time()).unwrap_or_default();
     let move_time = drain.min(MOVE_TIME) + cloud_time;
-    systemd.stopping(move_time + drain + HANGUP_TIME + WITHDRAW_TIME + END_TIME);
+    systemd.stopping(2 * move_time + drain + HANGUP_TIME + WITHDRAW_TIME + END_TIME);
     tokio::select! {
         () = stop(&context, kind) => ExitCode::SUCCESS,
         Some(end) = ends.recv() => lost_shard(&end),
@@ -280,17 +280,34 @@ async fn stop(context: &Context, kind: Stop) {
     context.set_state(NodeState::Stopping);
     SUPERVISOR.stop();
     // A call that begins before the hand-over moves with the others.
+    let move_time = drain_time.min(MOVE_TIME);
+    let mut unmoved = None;
     if let Some(cluster) = &context.cluster {
-        let moved = cluster.move_away(drain_time.min(MOVE_TIME)).await;
+        let moved = cluster.move_away(move_time).await;
         tracing::info!(moved, "hand-over of calls and addresses to the other nodes");
         if moved {
             drain = drain_time;
         } else {
             cluster.withdraw_registrations();
+            unmoved = Some(cluster);
         }
     }
     context.shards.broadcast(|| Input::Command(CoreCommand::Drain(true))).await;
-    if !context.shards.calls_gone(Instant::now() + drain).await {
+    let mut drained_by = Instant::now() + drain;
+    if let Some(cluster) = unmoved {
+        tokio::select! {
+            _ = context.shards.calls_gone(drained_by) => {}
+            () = cluster.await_heir() => {
+                let moved = cluster.move_away(move_time).await;
+                tracing::info!(moved, "second hand-over of calls and addresses");
+                if moved {
+                    // The shards drop these calls a moment later, and must not hang them up.
+                    drained_by = drained_by.max(Instant::now() + move_time);
+                }
+            }
+        }
+    }
+    if !context.shards.calls_gone(drained_by).await {
         let left = context.shards.call_count().await;
         tracing::warn!(calls = left, "drain time over: hanging up");
         context.shards.broadcast(|| Input::Command(CoreCommand::HangupAll)).await;
