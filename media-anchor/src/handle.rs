@@ -572,7 +572,7 @@ impl Handle {
         }
         self.shared.sessions.fetch_sub(1, Ordering::Relaxed);
         let stats = self.end(id);
-        // The relay must get the end before a dormant session with this id.
+        // The id is given back last, so that the relay closes this session before it opens a dormant one.
         self.shared.dormants.give_back(id, None);
         stats
     }

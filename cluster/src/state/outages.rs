@@ -122,7 +122,7 @@ impl Tables {
 }
 
 /// The members that cannot confirm a claim. If a clock had the claimed offset before the outage, the others may
-/// only have been set to it. So the claim then needs a majority of clocks that agreed then.
+/// only have been set to it. In that case only clocks that agreed before the outage count.
 fn untrusted_for(claimed_ms: i64, before: &pb::WallClocks) -> Vec<u64> {
     let had_it = |clock: &pb::WallClock| is_same(clock.offset_ms, claimed_ms);
     if !before.nodes.iter().any(had_it) {

@@ -491,8 +491,8 @@ impl Engine {
     }
 
     fn open(&mut self, now: Instant, id: SessionId, shard: usize, timeout: Option<Duration>) {
-        // The call has come back while the flows of its closed session leave the kernel. The new session
-        // ignores their removal, which the kernel carries out before any later installation.
+        // A call that comes back may still have a closed session, whose flows are leaving the kernel.
+        // The kernel removes those flows before it installs any of the new session.
         self.remove(id);
         let entry = self.sessions.vacant_entry();
         let Ok(slot) = u32::try_from(entry.key()) else { return };

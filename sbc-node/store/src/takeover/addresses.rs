@@ -355,7 +355,7 @@ fn note_release(
     if address.placement == Placement::On {
         step.status.addresses_released += 1;
         tracing::info!(address = %address.placed.address, "released a floating address");
-        // Before the release, a fence could drop the resets.
+        // The resets follow the release, because a fence would drop them until then.
         if !step.facts.has_lease() {
             let addresses = [address.placed.address].into();
             step.push(Output::Disconnect { step: None, addresses, loss: AddressLoss::Fresh });

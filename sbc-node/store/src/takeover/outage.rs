@@ -103,8 +103,8 @@ impl OutageProgress {
         self.came_ms.and_then(since_ms).or_else(|| since_ms(cluster_ms(now_ms, own_offset_ms)?))
     }
 
-    /// Enters the outages of the cluster into a call that goes on now. Without one, the call gets a gap
-    /// from `failed_ms` on: the failure of its node, in this node's clock.
+    /// Enters the outages of the cluster into a call that goes on now. `failed_ms` is the failure of its
+    /// former node, in this node's clock. The call's gap begins there if the cluster has had no outage.
     pub(super) fn note_in(
         self,
         call: &mut ReplicatedCall,

@@ -26,7 +26,7 @@ pub enum AddressLoss {
     /// They are about to move, and still on their devices. Their connections are closed.
     Planned,
     /// They have just gone with the lease, and may be back at once. Only new connections whose peers still await
-    /// a first answer are reset. The cluster may not list them, so nobody could do that if this process died.
+    /// a first answer are reset. If this process died, the next holder might not know them.
     Fresh,
     /// They are gone with the lease, and may come back. Only connections in use are reset, so that
     /// idle phones stay reachable if the cluster has merely lacked a majority.
