@@ -67,6 +67,9 @@ pub(super) struct Caller {
     pub(super) callback: Callback,
     /// The ACK that it keeps back or has vanished with, and the time of its first one.
     pub(super) late_ack: Option<(Message, Duration)>,
+    has_timed_out: bool,
+    /// The time of a 200 that came after the timeout of its INVITE. The phone does not acknowledge it.
+    pub(super) answered_in_vain: Option<Duration>,
     dice: Dice,
 }
 
@@ -109,6 +112,8 @@ impl Caller {
             vanished_at: None,
             callback: Callback::None,
             late_ack: None,
+            has_timed_out: false,
+            answered_in_vain: None,
             dice,
         }
     }
@@ -135,6 +140,17 @@ impl Caller {
         if self.is_there() { self.acts_at } else { Duration::MAX }
     }
 
+    /// Follows a call that the SBC answers after the phone has given its INVITE up.
+    pub(super) fn note_late_answer(&mut self, message: &Message) {
+        match (message.method(), message.status()) {
+            ("INVITE", Some(200)) if self.has_timed_out => {
+                self.answered_in_vain.get_or_insert(now());
+            }
+            ("BYE", None) => self.answered_in_vain = None,
+            _ => {}
+        }
+    }
+
     /// Returns whether the SBC has hung up.
     pub(super) fn advance(&mut self, report: &mut Report) -> bool {
         self.former.iter_mut().for_each(Phone::tick);
@@ -154,6 +170,7 @@ impl Caller {
             self.acts_at = Duration::MAX;
             self.act(report);
         }
+        self.has_timed_out |= self.phone.notices.iter().any(|it| matches!(it, Notice::Failed(408)));
         let is_dropped = |notice: &Notice| matches!(notice, Notice::GotBye);
         std::mem::take(&mut self.phone.notices).iter().any(is_dropped)
     }

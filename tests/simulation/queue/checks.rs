@@ -360,7 +360,8 @@ impl World {
                 .late_ack
                 .as_ref()
                 .filter(|_| caller.is_there() || caller.vanished_at.is_some());
-            late.is_some_and(|(_, since)| now() < moved.max(*since) + HELD)
+            let since = late.map(|(_, since)| *since).or(caller.answered_in_vain);
+            since.is_some_and(|since| now() < moved.max(since) + HELD)
         };
         let lost = self.centre.evidence.last_loss;
         self.centre.callers.iter().any(is_held)

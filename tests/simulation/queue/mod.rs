@@ -181,6 +181,8 @@ impl World {
     pub(crate) fn reach_centre(&mut self, message: &Message) {
         let call_id = message.value("Call-ID");
         if self.centre.name_of(call_id).is_some() {
+            let callers = self.centre.callers.iter_mut().filter(|it| it.phone.call_id == call_id);
+            callers.for_each(|caller| caller.note_late_answer(message));
             let phones = self.centre.phones_mut().filter(|phone| phone.call_id == call_id);
             phones.for_each(|phone| phone.receive(message));
         } else if let Some(agent) = self.agent_called_by(message) {
