@@ -74,7 +74,7 @@ impl Adoptions {
 
     /// Notes that the process of a node has just died.
     pub(super) fn note_death(&mut self, step: &Step<'_, impl Host>, node: NodeId) {
-        self.outage.note_death(node, step.host.unix_ms());
+        self.outage.note_death(step, node);
     }
 
     /// Tells the shards if an outage has turned out longer.

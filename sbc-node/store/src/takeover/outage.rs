@@ -3,35 +3,37 @@
 use std::time::Duration;
 
 use sbc_cluster::{Correction, NodeId, NodeState, Outages, Tables};
-use sbc_core::contract::{ClockStep, Command, MissedTime, ReplicatedCall};
+use sbc_core::contract::{Command, MissedTime, ReplicatedCall};
 
 use super::contract::Host;
 use super::step::Step;
+use crate::row_clock::RowClock;
 
 /// The outage of the node whose calls came last.
 pub(super) struct Outage {
     /// The time for which a node is silent before the cluster declares it down.
     detection_ms: u64,
-    /// Unix time; `None` until calls come.
-    began_ms: Option<u64>,
-    /// The last node whose guardian has reported its death, and the Unix time of that report.
-    death: Option<(NodeId, u64)>,
+    /// The beginning of the gap; `None` until calls come. The time of day may step before their turn.
+    began: Option<Reading>,
+    /// The last node whose guardian has reported its death, and the time of that report.
+    death: Option<(NodeId, Reading)>,
     progress: OutageProgress,
 }
 
 impl Outage {
     pub(super) fn new(detection: Duration) -> Outage {
         let detection_ms = u64::try_from(detection.as_millis()).unwrap_or(0);
-        Outage { detection_ms, began_ms: None, death: None, progress: OutageProgress::default() }
+        Outage { detection_ms, began: None, death: None, progress: OutageProgress::default() }
     }
 
-    pub(super) fn note_death(&mut self, node: NodeId, now_ms: u64) {
-        self.death = Some((node, now_ms));
+    pub(super) fn note_death(&mut self, step: &Step<'_, impl Host>, node: NodeId) {
+        self.death = Some((node, now_of(step)));
     }
 
     /// The cluster has given this node the calls of `from`. `others_wait` if earlier ones are not adopted yet.
     pub(super) fn begin(&mut self, step: &Step<'_, impl Host>, from: NodeId, others_wait: bool) {
-        let now_ms = cluster_ms(step.host.unix_ms(), step.host.clock_offset_ms());
+        let (unix_ms, offset_ms) = now_of(step);
+        let now_ms = cluster_ms(unix_ms, offset_ms);
         let outages = step.host.read(Tables::outages);
         let is_new_outage = now_ms.is_some_and(|now| outages.unserved_since(0, now).is_some());
         if is_new_outage || !others_wait {
@@ -42,9 +44,9 @@ impl Outage {
         let is_alive =
             matches!(state, Some(NodeState::Up | NodeState::Draining | NodeState::Drained));
         let silent_ms = if is_alive && from != step.id { 0 } else { self.detection_ms };
-        let earliest_ms = step.host.unix_ms().saturating_sub(silent_ms);
-        let died_ms = self.death.filter(|(node, _)| *node == from).map(|(_, at_ms)| at_ms);
-        self.began_ms = died_ms.max(Some(earliest_ms));
+        let death = self.death.filter(|(node, _)| *node == from);
+        let died_ms = death.map_or(0, |(_, at)| in_clock(at, offset_ms));
+        self.began = Some((died_ms.max(unix_ms.saturating_sub(silent_ms)), offset_ms));
     }
 
     /// Like [`OutageProgress::unserved_since`], for a call that has its turn now.
@@ -59,7 +61,7 @@ impl Outage {
     /// Enters the outage into a call that has its turn now.
     pub(super) fn note_in(&self, step: &Step<'_, impl Host>, call: &mut ReplicatedCall) {
         let outages = step.host.read(Tables::outages);
-        self.progress.note_in(call, &outages, now_of(step), self.began_ms);
+        self.progress.note_in(call, &outages, now_of(step), self.began);
     }
 
     pub(super) fn progress(&self, calls_wait: bool) -> OutageProgress {
@@ -84,6 +86,11 @@ fn now_of(step: &Step<'_, impl Host>) -> Reading {
     (step.host.unix_ms(), step.host.clock_offset_ms())
 }
 
+/// The time of a reading in a clock with this offset.
+fn in_clock((time_ms, own_offset_ms): Reading, offset_ms: Option<i64>) -> u64 {
+    RowClock { offset_ms }.read(time_ms, own_offset_ms)
+}
+
 /// The takeover's knowledge of the cluster's outages. A message that adopts a call before its turn uses a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutageProgress {
@@ -103,21 +110,23 @@ impl OutageProgress {
         self.came_ms.and_then(since_ms).or_else(|| since_ms(cluster_ms(now_ms, own_offset_ms)?))
     }
 
-    /// Enters the outages of the cluster into a call that goes on now. `failed_ms` is the failure of its
-    /// former node, in this node's clock. The call's gap begins there if the cluster has had no outage.
+    /// Enters the outages of the cluster into a call that goes on now. `failed` is the failure of its
+    /// former node. The call's gap begins there if the cluster has had no outage.
     pub(super) fn note_in(
         self,
         call: &mut ReplicatedCall,
         outages: &Outages,
         now: Reading,
-        mut failed_ms: Option<u64>,
+        failed: Option<Reading>,
     ) {
         let since_ms = self.unserved_since(outages, (written_ms(call), call.clock_offset_ms), now);
         // The gap has times of the record's clock.
-        let (mut now_ms, own_offset_ms) = now;
-        if let Some(back) = ClockStep::between(own_offset_ms, call.clock_offset_ms) {
-            back.apply_to_all(failed_ms.iter_mut().chain([&mut now_ms]));
-        }
+        let (_, own_offset_ms) = now;
+        let in_record = |(time_ms, offset_ms): Reading| {
+            in_clock((time_ms, offset_ms.or(own_offset_ms)), call.clock_offset_ms.or(own_offset_ms))
+        };
+        let now_ms = in_record(now);
+        let failed_ms = failed.map(in_record);
         match (since_ms, failed_ms) {
             (Some(since_ms), _) => note_cluster_outage(call, since_ms, now_ms),
             (None, Some(failed_ms)) => note_gap(call, failed_ms, now_ms),

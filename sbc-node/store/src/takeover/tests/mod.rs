@@ -203,6 +203,21 @@ fn the_call_of_a_failed_node_was_last_served_before_that_failure_was_detected() 
     assert_eq!(u128::from(UNIX_MS - served_ms), Timing::DEFAULT.handover.as_millis());
 }
 
+#[test]
+fn a_step_of_the_clock_before_the_turn_of_a_call_is_no_part_of_its_gap() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.record.clock_offset_ms = Some(0);
+    w.answer(1, 7, 1);
+    w.node(1).is_stopped = true;
+    // The call waits for its address, which needs a newer confirmation.
+    for minutes in 0..600 {
+        w.node(2).clock_offset_ms = Some(minutes * 60_000);
+        w.run_ms(5);
+    }
+    let served_ms = w.node(2).last_adopted.as_ref().unwrap().served_ms.unwrap();
+    assert_eq!(u128::from(UNIX_MS - served_ms), Timing::DEFAULT.handover.as_millis());
+}
+
 fn majority_lost_at(w: &mut World) -> Option<Instant> {
     w.node(1).commands.iter().find_map(|command| {
         if let CoreCommand::MajorityLost(at) = command { Some(*at) } else { None }

@@ -21,7 +21,7 @@ use crate::takeover::{
     DeviceOrder, DeviceReport, Host, Input, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
-/// The time of day, which stands still.
+/// The cluster's clock, which stands still.
 pub(super) const UNIX_MS: u64 = 1_000_000;
 const STEP: Duration = Duration::from_millis(5);
 const RENEW_EVERY: Duration = Duration::from_millis(100);
@@ -54,6 +54,8 @@ pub(super) struct Node {
     pub(super) is_broken: bool,
     /// Its shards adopt no call.
     pub(super) drops_calls: bool,
+    /// Its time of day minus [`UNIX_MS`].
+    pub(super) clock_offset_ms: Option<i64>,
     /// The time that its proposals take.
     pub(super) latency: Duration,
     proposals: VecDeque<(Instant, Purpose, Command)>,
@@ -91,6 +93,7 @@ struct NodeHost<'a> {
     ended: &'a BTreeSet<CallId>,
     ends_elsewhere: &'a BTreeMap<CallId, EndElsewhere>,
     record: &'a ReplicatedCall,
+    clock_offset_ms: Option<i64>,
 }
 
 impl Host for NodeHost<'_> {
@@ -136,7 +139,11 @@ impl Host for NodeHost<'_> {
     }
 
     fn unix_ms(&self) -> u64 {
-        UNIX_MS
+        UNIX_MS.saturating_add_signed(self.clock_offset_ms.unwrap_or(0))
+    }
+
+    fn clock_offset_ms(&self) -> Option<i64> {
+        self.clock_offset_ms
     }
 }
 
@@ -320,6 +327,7 @@ impl World {
                 connected: &connected,
                 is_closed: node.is_closed,
                 own_version: node.own_version,
+                clock_offset_ms: node.clock_offset_ms,
                 cloud: &node.cloud,
                 ended: &node.ended,
                 ends_elsewhere: &node.ends_elsewhere,
@@ -367,6 +375,7 @@ impl Node {
             cloud: Verdict::default(),
             is_broken: false,
             drops_calls: false,
+            clock_offset_ms: None,
             latency: Duration::ZERO,
             proposals: VecDeque::new(),
             devices: BTreeMap::new(),
