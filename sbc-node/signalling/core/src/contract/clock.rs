@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{RecordingPart, RecordingState, ReplicatedCall};
+use super::{Billing, RecordingPart, RecordingState, ReplicatedCall};
 
 /// Clocks that differ by less count as one.
 const STEP_MIN_MS: u64 = 50;
@@ -87,6 +87,13 @@ impl ClockStep {
         times_ms.into_iter().for_each(|time_ms| self.apply(time_ms));
     }
 
+    pub(crate) fn apply_to_billing(self, billing: &mut Billing) {
+        self.apply_to_all(&mut billing.takeovers);
+        self.apply_to_all(&mut billing.silent_since_ms);
+        let place = billing.queue.as_mut().and_then(|visit| visit.inherited.as_mut());
+        self.apply_to_all(place.map(|place| &mut place.since_ms));
+    }
+
     pub(crate) fn apply_to_recording(
         self,
         state: &mut RecordingState,
@@ -103,6 +110,14 @@ impl ClockStep {
 }
 
 impl ReplicatedCall {
+    /// Converts the times from the writer's clock to one with this [offset](WallClock::offset_ms).
+    pub fn convert_times(&mut self, offset_ms: Option<i64>) {
+        if let Some(step) = ClockStep::between(self.clock_offset_ms, offset_ms) {
+            self.step_clock(step);
+            self.clock_offset_ms = offset_ms;
+        }
+    }
+
     /// Corrects a record that was written before the missed time became known.
     pub fn add_missed_time(&mut self, missed: MissedTime) {
         if let Some(step) = ClockStep::of_missed(missed, self.clock_offset_ms) {
@@ -116,8 +131,7 @@ impl ReplicatedCall {
         step.apply_to_all([&mut self.started_ms, &mut self.answered_ms]);
         step.apply_to_all(self.ends_by_ms.iter_mut().chain(&mut self.written_ms));
         step.apply_to_all(&mut self.served_ms);
-        step.apply_to_all(&mut self.billing.takeovers);
-        step.apply_to_all(&mut self.billing.silent_since_ms);
+        step.apply_to_billing(&mut self.billing);
         step.apply_to_all(self.early.iter_mut().flat_map(|early| &mut early.ringing_ms));
         let group = self.early.as_mut().and_then(|early| early.group.as_mut());
         step.apply_to_all(group.and_then(|group| group.rings_until_ms.as_mut()));

@@ -323,10 +323,7 @@ impl Facts {
         let Facts { ringing_ms, answered_ms, ends_by_ms, hung_up_ms, .. } = self;
         step.apply_to_all([ringing_ms, answered_ms, ends_by_ms, hung_up_ms].into_iter().flatten());
         step.apply_to_all(&mut self.unheard_since_ms);
-        step.apply_to_all(&mut self.billing.takeovers);
-        step.apply_to_all(&mut self.billing.silent_since_ms);
-        let place = self.billing.queue.as_mut().and_then(|visit| visit.inherited.as_mut());
-        step.apply_to_all(place.map(|place| &mut place.since_ms));
+        step.apply_to_billing(&mut self.billing);
     }
 
     /// Nobody has seen the call since this time, or since an earlier one that is noted already.

@@ -29,8 +29,7 @@ use crate::b2bua::setup::progress::keep_tag;
 use crate::b2bua::takeover::early::{ParsedRecord, restored_setup};
 use crate::b2bua::takeover::successors::LocalRecord;
 use crate::contract::{
-    AdoptMode, ClockStep, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup,
-    Written,
+    AdoptMode, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup, Written,
 };
 use crate::ids::ShardHint;
 use crate::invite_dialog::{InviteResponse, ResponsePath};
@@ -58,9 +57,7 @@ impl CallTable {
         if cx.env.wiretap.traces(record.id) {
             cx.event(Event::TakenOver(record.id));
         }
-        if let Some(step) = ClockStep::between(record.clock_offset_ms, cx.env.clock.offset_ms) {
-            record.step_clock(step);
-        }
+        record.convert_times(cx.env.clock.offset_ms);
         let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, &record);
         let unserved_ms = record.served_ms.map_or(0, |at_ms| cx.unix_ms().saturating_sub(at_ms));
         let obstacle = match (&record.early, mode) {
