@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustls::pki_types::CertificateDer;
-use sbc_kit::message::{header, is_final, response, status};
+use sbc_kit::dialog::Dialog;
+use sbc_kit::message::{cseq, header, is_final, response, status};
 use sbc_kit::phone::{self, Responder};
 use sbc_tests::net::{Net, exchange_within, socket_in};
 use sbc_tests::node::Node;
@@ -203,6 +204,42 @@ fn requests_of_a_dialog_may_come_by_any_node() {
         assert!(shared.metric(by, "sbc_cluster_relayed_out_total") >= 2, "by n{by}");
     }
     assert_eq!(shared.metric(1, "sbc_cluster_relay_failures_total"), 0);
+}
+
+/// A ringing call has no row, like an answered one at a node whose tables are behind.
+#[test]
+fn a_request_of_a_call_without_a_row_reaches_the_node_that_made_its_tag() {
+    if !can_make_namespaces("dialogs without a row") {
+        return;
+    }
+    let shared = Shared::new(TRUNKS);
+    let callee = Responder::start(socket_in(&shared.net.ns("in"), "10.2.0.10:5060"), |request| {
+        let status = if request.starts_with("INVITE") { "180 Ringing" } else { "200 OK" };
+        vec![response(request, status, "callee").contact("sip:10.2.0.10:5060").end()]
+    });
+    let caller = phone::Phone::new(socket_in(&shared.net.ns("out"), "10.1.0.10:5060"));
+    let mut dialog = Dialog::new("rowless", "sip:bob@outside", "bob", "sip:1234@10.1.0.11");
+    let invite = dialog.request("INVITE", &caller.via("invite")).contact("sip:bob@10.1.0.10:5060");
+    caller.send("10.1.0.11:5060", &invite.sdp(SDP));
+    dialog.follow(&caller.expect("SIP/2.0 180", LONG).0);
+    let bye_by = |node: &str, dialog: Dialog| {
+        let bye = dialog.request("BYE", &caller.via(&dialog.seq.to_string())).end();
+        let (answer, from) = wait_for("the answer to a BYE", LONG, || {
+            caller.send(format!("{node}:5060"), &bye);
+            caller.find(Duration::from_millis(500), |text| cseq(text) == (dialog.seq, "BYE"))
+        });
+        assert_eq!(from.ip().to_string(), node);
+        status(&answer)
+    };
+
+    let (begin, last) = dialog.remote.split_at(dialog.remote.len() - 1);
+    let remote = format!("{begin}{}", u8::from(last == "0"));
+    assert_eq!(bye_by("10.1.0.13", Dialog { remote, seq: 2, ..dialog.clone() }), Some(481));
+    let refusals = |node| shared.metric(node, "sbc_unknown_dialogs_total");
+    wait_for("the maker's count", LONG, || (refusals(1) > 0).then_some(()));
+    assert_eq!(refusals(3), 0);
+    assert_eq!(bye_by("10.1.0.12", Dialog { seq: 3, ..dialog }), Some(200));
+    wait_for("the callee's CANCEL", LONG, || callee.received("CANCEL").pop());
 }
 
 pub(crate) const SDP: &str = "v=0\r\no=alice 1 1 IN IP4 192.168.1.5\r\ns=-\r\nc=IN IP4 192.168.1.5\r\n\

@@ -21,6 +21,7 @@ use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
 use sbc_core::routing::CapacityRequest;
 use sbc_core::shares::{self, Requester};
+use sbc_core::sip::Method;
 use sbc_edge::cluster::config::FailoverMode;
 use sbc_edge::cluster::keys::{call_of, dialog_key, lookup};
 use sbc_edge::shard::delivery::Delivery;
@@ -153,6 +154,7 @@ impl ClusterStore {
         let id = self.handle.id();
         let parsed = sbc_core::sip::parse(message.clone(), &sbc_core::sip::Limits::default()).ok();
         let tag = parsed.as_ref().and_then(|message| message.to_tag());
+        let method = parsed.as_ref().and_then(|message| message.method());
         self.handle.read(|tables| {
             let by_tag = tag.and_then(|tag| tables.find_dialog(lookup(tag)));
             match by_tag.or_else(|| tables.find_dialog(lookup(call_id))) {
@@ -161,7 +163,13 @@ impl ClusterStore {
                 Some((_, dialog)) if is_live(tables, dialog.owner) => {
                     DialogLocation::There(dialog.owner)
                 }
-                Some(_) | None => DialogLocation::Nowhere,
+                Some(_) => DialogLocation::Nowhere,
+                // After a 481 the phone subscribes again, at the node that it now reaches.
+                None if method == Some(&Method::Subscribe) => DialogLocation::Nowhere,
+                None => {
+                    let maker = tag.and_then(|tag| link::maker(tables, id, tag));
+                    maker.map_or(DialogLocation::Nowhere, DialogLocation::Maker)
+                }
             }
         })
     }
@@ -195,6 +203,11 @@ impl ClusterStore {
         adopt.map_or(Forwarding::Forwarded, |adopt| Forwarding::Local(Some(Box::new(adopt))))
     }
 
+    /// The input that adopts the stored subscription of a message.
+    fn subscription_of(&self, data: &Bytes) -> Option<Box<Input>> {
+        subscriptions::find(&self.handle, data).map(Input::AdoptSubscription).map(Box::new)
+    }
+
     fn pass_on(&self, to: NodeId, flow: &Flow, data: &Bytes) -> Forwarding {
         let message = link::received(flow, data, &self.names);
         self.linked.note(self.handle.relay(to, message));
@@ -218,6 +231,9 @@ impl ClusterStore {
 
 enum DialogLocation {
     There(NodeId),
+    /// The dialog has no row, and this other node has made its tag. The row may be on its way, or the
+    /// call may be one that is not written.
+    Maker(NodeId),
     Ours(Dialog),
     Nowhere,
 }
@@ -351,10 +367,11 @@ impl Store for ClusterStore {
                     let record = read_to_adopt(&self.handle, row.value()).map(Box::new);
                     record.map_or(Forwarding::Local(None), |record| self.adopt_first(record, mode))
                 }
-                DialogLocation::Nowhere => {
-                    let record = subscriptions::find(&self.handle, data);
-                    Forwarding::Local(record.map(Input::AdoptSubscription).map(Box::new))
-                }
+                DialogLocation::Maker(maker) => match self.subscription_of(data) {
+                    None => self.pass_on(maker, flow, data),
+                    adopt => Forwarding::Local(adopt),
+                },
+                DialogLocation::Nowhere => Forwarding::Local(self.subscription_of(data)),
             },
             MessageOwner::Node(number) => {
                 match moved_call::owner(&self.handle, &self.delivery, data) {
@@ -458,6 +475,8 @@ mod tests {
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
     use sbc_core::net::{InterfaceId, Transport};
+    use sbc_core::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+    use sbc_core::routing::TrunkConfig;
     use sbc_edge::shard::delivery::EndElsewhere;
     use tokio::time::sleep;
 
@@ -541,6 +560,36 @@ mod tests {
         let adopt = until("the adoption", adopted).await;
         let Input::Adopt { record, .. } = *adopt else { panic!("{adopt:?}") };
         assert!(record.billing.silent_since_ms >= call.written_ms, "{:?}", record.billing);
+        handle.stop();
+    }
+
+    #[tokio::test]
+    async fn a_wait_on_a_node_with_another_time_of_day_keeps_its_length() {
+        const AHEAD_MS: u64 = 7_200_000;
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = start(dir.path()).await;
+        let now = handle.clock().now();
+        let mut call = ReplicatedCall { early: None, sides: Default::default(), ..some_call() };
+        call.clock_offset_ms = now.offset_ms.map(|ms| ms + AHEAD_MS.cast_signed());
+        call.answered_ms = now.unix_ms + AHEAD_MS;
+        call.b.trunk = TrunkConfig::WAITING_ROOM.into();
+        let name = DialogName {
+            call_id: call.a.dialog.call_id.to_string(),
+            to_tag: call.a.dialog.local_tag.to_string(),
+            from_tag: call.a.dialog.remote_tag.to_string(),
+            early_only: false,
+        };
+        let earlier = InheritedPlace { call: CallRef(7), since_ms: call.answered_ms - 60_000 };
+        for (inherited, waited_ms) in [(None, 0), (Some(earlier), 60_000)] {
+            let visit = QueueVisit::new("600@example.com".into(), QueueOutcome::Other);
+            call.billing.queue = Some(Box::new(QueueVisit { inherited, ..visit }));
+            let written = handle.propose_within(put(&handle, &call).0, Duration::from_secs(60));
+            written.await.expect("written");
+            let found = link::find_dialog(&handle, &name).expect("the call");
+            let (_, place) = *found.waits_in.expect("its place");
+            // The node's offset may have been adjusted since it was read.
+            assert!(place.since_ms.abs_diff(now.unix_ms - waited_ms) < 1_000, "{place:?}, {now:?}");
+        }
         handle.stop();
     }
 

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Handle, Next, NodeId, RelayError, Tables};
 use sbc_core::contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
-use sbc_core::ids::HintKey;
+use sbc_core::ids::{HintKey, is_made_by};
 use sbc_core::net::{ConnId, Flow};
 use sbc_core::sip::{self, Limits, Message};
 use sbc_edge::cluster::keys::lookup;
@@ -48,8 +48,16 @@ const ADDRESS_PAUSE: Duration = Duration::from_millis(5);
 
 /// The live node with this number.
 pub fn node(tables: &Tables, wanted: u16) -> Option<NodeId> {
-    let mut live = tables.nodes().filter(|(_, node)| node.state.is_live()).map(|(id, _)| id);
-    live.find(|id| node_number(*id) == wanted)
+    live_nodes(tables).find(|id| node_number(*id) == wanted)
+}
+
+/// The live node other than `own` that a tag names as its maker.
+pub(crate) fn maker(tables: &Tables, own: NodeId, tag: &str) -> Option<NodeId> {
+    live_nodes(tables).find(|id| *id != own && is_made_by(tag, node_number(*id)))
+}
+
+fn live_nodes(tables: &Tables) -> impl Iterator<Item = NodeId> {
+    tables.nodes().filter(|(_, node)| node.state.is_live()).map(|(id, _)| id)
 }
 
 /// The answered call that a dialog belongs to, whichever node holds it.
@@ -61,7 +69,9 @@ pub fn find_dialog(handle: &Handle, name: &DialogName) -> Option<Replaced> {
             let (_, row) = tables.find_dialog(lookup(key))?;
             Some(row.clone())
         })?;
-        Replaced::in_record(&replicated_call::read(handle, row.value()).ok()?, name)
+        let mut record = replicated_call::read(handle, row.value()).ok()?;
+        record.convert_times(handle.clock().now().offset_ms);
+        Replaced::in_record(&record, name)
     })
 }
 
@@ -133,8 +143,7 @@ pub fn pickups(
     let own = handle.id();
     let is_meant = |id: NodeId| id != own && to.is_none_or(|to| to.node == Some(id.0));
     handle.read(|tables| {
-        let meant = tables.nodes().filter(|(id, node)| node.state.is_live() && is_meant(*id));
-        meant.map(|(id, _)| (id, data.clone())).collect()
+        live_nodes(tables).filter(|id| is_meant(*id)).map(|id| (id, data.clone())).collect()
     })
 }
 

@@ -9,8 +9,9 @@
 //! therefore not tell which Call-ID it belongs to, nor aim a flood at one shard.
 //!
 //! All forms are lower-case hexadecimal: Call-ID `hint(8) random(24)`, tag `hint(8) random(12)`,
-//! branch `z9hG4bK hint(8) node(4) random(12)`. A foreign value of the same form is read as if it
-//! were ours. That is harmless, because it is read the same way every time.
+//! branch `z9hG4bK hint(8) node(4) random(12)`. In a cluster, a tag is `hint(8) node(2) random(10)`.
+//! A foreign value of the same form is read as if it were ours. That is harmless, because it is
+//! read the same way every time.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -127,12 +128,27 @@ pub fn shared_part(tag: &str) -> Option<&str> {
     ShardHint::of_tag(tag.as_bytes()).and(tag.get(..TAG_LEN - 1))
 }
 
+/// Whether a tag names this node as its maker. A tag of an earlier release or of another cluster may
+/// name it too.
+pub fn is_made_by(tag: &str, node: u16) -> bool {
+    let unique =
+        ShardHint::of_tag(tag.as_bytes()).and_then(|_| hex_value(tag.as_bytes().get(8..)?));
+    unique.is_some_and(|unique| unique == with_maker(unique, node))
+}
+
+/// The unique part of a tag, with the lowest byte of a node's number.
+fn with_maker(random: u64, node: u16) -> u64 {
+    u64::from(node & 0xff) << MAKER_AT | random & ((1 << MAKER_AT) - 1)
+}
+
 const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 const CALL_ID_LEN: usize = 32;
 const TAG_LEN: usize = 20;
 const BRANCH_LEN: usize = 31;
 /// Position of the node's number in the unique part of a branch; the 48 bits below are random.
 const NODE_AT: u32 = 48;
+/// Position of the node's byte in the unique part of a tag. RFC 3261 §19.3 asks for 32 random bits.
+const MAKER_AT: u32 = 40;
 
 /// A short ASCII string of fixed length, stored inline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -151,6 +167,15 @@ impl<const N: usize> Token<N> {
         for (n, byte) in self.0[at..at + len].iter_mut().rev().enumerate() {
             *byte = HEX_DIGITS[(value >> (4 * n) & 0xf) as usize];
         }
+    }
+}
+
+impl Tag {
+    fn new(hint: ShardHint, unique: u64) -> Self {
+        let mut token = Token([0; TAG_LEN]);
+        token.put_hex(0, 8, u64::from(hint.0));
+        token.put_hex(8, 12, unique);
+        token
     }
 }
 
@@ -264,31 +289,25 @@ impl Ids {
     }
 
     pub fn tag(&mut self, hint: ShardHint) -> Tag {
-        let mut token = Token([0; TAG_LEN]);
-        token.put_hex(0, 8, u64::from(hint.0));
-        token.put_hex(8, 12, self.rng.next_u64());
-        token
+        Tag::new(hint, self.unique_part_of_tag())
+    }
+
+    fn unique_part_of_tag(&mut self) -> u64 {
+        let random = self.rng.next_u64();
+        if self.node == 0 { random } else { with_maker(random, self.node) }
     }
 
     /// Our tags in the two dialogs of a subscription. They differ in their last digit alone, so that
     /// [`shared_part`] is the same for both.
     pub fn tag_pair(&mut self, hint: ShardHint) -> [Tag; 2] {
-        let random = self.rng.next_u64();
-        [random & !1, random | 1].map(|unique| {
-            let mut token = Token([0; TAG_LEN]);
-            token.put_hex(0, 8, u64::from(hint.0));
-            token.put_hex(8, 12, unique);
-            token
-        })
+        let unique = self.unique_part_of_tag();
+        [unique & !1, unique | 1].map(|unique| Tag::new(hint, unique))
     }
 
     /// The tag of a stateless response. The same topmost Via gives the same tag, because its branch
     /// identifies the request (RFC 3261 §8.2.7).
     pub fn tag_for(&self, hint: ShardHint, via: &str) -> Tag {
-        let mut token = Token([0; TAG_LEN]);
-        token.put_hex(0, 8, u64::from(hint.0));
-        token.put_hex(8, 12, siphash(self.hints.0, via.as_bytes()));
-        token
+        Tag::new(hint, siphash(self.hints.0, via.as_bytes()))
     }
 
     /// A new branch. Its topmost bits contain the number of this node, so that another node that
@@ -499,6 +518,20 @@ mod tests {
         assert!(branch.to_string().starts_with("z9hG4bK00c0ffee"));
         assert_eq!((call_id.len(), tag.len(), branch.to_string().len()), (32, 20, 31));
         assert_ne!(ids.tag(hint), tag);
+    }
+
+    #[test]
+    fn a_tag_names_the_node_that_made_it() {
+        let hint = ShardHint(7);
+        for node in [1, 2, 255, 256, 4_095] {
+            let mut ids = Ids::from_seed(1).of_node(node);
+            let [one, other] = ids.tag_pair(hint);
+            for tag in [ids.tag(hint), one, other] {
+                assert_eq!(ShardHint::of_tag(tag.as_bytes()), Some(hint));
+                assert!(is_made_by(&tag, node) && !is_made_by(&tag, node + 1), "{tag} of {node}");
+            }
+        }
+        assert!(!is_made_by("0000000701", 1) && !is_made_by("0000000701ABCDEF0123", 1));
     }
 
     #[test]

@@ -127,6 +127,9 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     if acknowledge_inherited_failure(cx, &flow, &message).is_some() {
         return;
     }
+    if cx.env.node.is_sent_here && cx.env.txn.answer_copy(&flow, &message, key) {
+        return;
+    }
     match StatelessRegister::is_possible(cx, &flow, &message, key) {
         true => registers.push(StatelessRegister::new(cx, flow, message, key)),
         false => cx.env.txn.handle_keyed(cx.now, flow, message, key),

@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
+use super::server::{Key, RequestKey};
 use super::{ClientId, ClientRequest, ServerId, TableFull, TransactionLayer};
 use crate::ids::Branch;
 use crate::net::Flow;
-use crate::sip::Message;
+use crate::sip::{Message, Method};
 
 /// The server transaction of a request that another node received.
 #[derive(Clone, Debug)]
@@ -81,6 +82,22 @@ impl<O: Copy> TransactionLayer<O> {
     pub fn kept_final(&self, id: ServerId) -> Option<Bytes> {
         let server = self.servers.peek(self.servers.check(id.index, id.generation)?)?;
         server.keeps_final().then(|| server.last_response())
+    }
+
+    /// Repeats the final response to a request that another node has passed on, by the flow of this copy.
+    /// After a lapse of the lease, the transaction may no longer send by its own flow. Returns false if there
+    /// is no such response, and for the requests of an INVITE transaction.
+    pub fn answer_copy(&mut self, flow: &Flow, request: &Message, key: RequestKey) -> bool {
+        let Key::Made(print) = key.0 else { return false };
+        if matches!(request.method(), Some(Method::Invite | Method::Ack | Method::Cancel)) {
+            return false;
+        }
+        let server = self.by_fingerprint.get(&print).and_then(|index| self.servers.peek(*index));
+        let Some(server) = server.filter(|server| server.keeps_final()) else { return false };
+        let response = server.last_response();
+        self.stats.request_retransmissions += 1;
+        self.answer_apart(flow, request, response);
+        true
     }
 
     /// Whether a response with this branch has a client transaction here.

@@ -9,9 +9,9 @@ use super::basic::*;
 use super::recording::renegotiate;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, EndCause, EndedBy, Input, MessageOwner, ReplicatedCall};
+use crate::contract::{AdoptMode, EndCause, EndedBy, Input, MessageOwner, Output, ReplicatedCall};
 use crate::media::Side;
-use crate::net::{ConnId, Flow};
+use crate::net::{ConnId, Destination, Flow};
 use crate::sip::HeaderName;
 
 /// A call whose node dies: its record, and the messages that its peers have.
@@ -479,6 +479,26 @@ fn a_request_of_an_unknown_dialog_may_be_another_nodes() {
     w.input(Input::Here { flow, data });
     w.expect(Who::B, "200");
     w.expect(Who::A, "BYE");
+}
+
+#[test]
+fn a_copy_of_a_bye_that_another_node_passes_on_is_answered_by_way_of_that_node() {
+    let (record, call) = lost_call();
+    let mut w = other_node();
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
+    let (_, flow, data) = w.elsewhere.remove(0);
+    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    w.input(Input::Message { flow, data: data.clone() });
+    w.expect(Who::B, "200");
+    let flow = Flow { conn: Some(ConnId(7)), ..flow };
+    w.core.handle(w.now, Input::Here { flow, data }, &mut w.anchor);
+    let sent = std::iter::from_fn(|| w.core.poll()).find_map(|output| match output {
+        Output::Transmit(sent) => Some(sent),
+        _ => None,
+    });
+    let sent = sent.expect("a response");
+    assert!(matches!(sent.dest, Destination::Flow(by) if by.conn == flow.conn), "{sent:?}");
+    assert!(sent.data.starts_with(b"SIP/2.0 200"));
 }
 
 #[test]
