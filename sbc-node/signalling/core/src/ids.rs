@@ -128,8 +128,8 @@ pub fn shared_part(tag: &str) -> Option<&str> {
     ShardHint::of_tag(tag.as_bytes()).and(tag.get(..TAG_LEN - 1))
 }
 
-/// Whether a tag names this node as its maker. A tag of an earlier release or of another cluster may
-/// name it too.
+/// Whether a tag names `node` as its maker. That can also be true of a tag from an earlier release or
+/// from another cluster.
 pub fn is_made_by(tag: &str, node: u16) -> bool {
     let unique =
         ShardHint::of_tag(tag.as_bytes()).and_then(|_| hex_value(tag.as_bytes().get(8..)?));

@@ -85,7 +85,7 @@ impl<O: Copy> TransactionLayer<O> {
     }
 
     /// Repeats the final response to a request that another node has passed on, by the flow of this copy.
-    /// After a lapse of the lease, the transaction may no longer send by its own flow. Returns false if there
+    /// After a lapse of the lease, the edge may bar the transaction's own flow. Returns false if there
     /// is no such response, and for the requests of an INVITE transaction.
     pub fn answer_copy(&mut self, flow: &Flow, request: &Message, key: RequestKey) -> bool {
         let Key::Made(print) = key.0 else { return false };
