@@ -176,6 +176,11 @@ impl Session {
         self.lasted_ms = self.lasted_ms.max(self.talked_ms(at_ms));
     }
 
+    /// The last time up to `at_ms` at which the call is known to have been up.
+    pub(crate) fn heard_until_ms(&self, at_ms: u64) -> u64 {
+        self.unheard_since_ms.into_iter().chain(self.silent_since_ms).fold(at_ms, u64::min)
+    }
+
     /// No living node has seen the end of the call, so it costs only the time that it is known to have had.
     pub(crate) fn end_unseen(&mut self) {
         self.end(self.answered.as_ref().map_or(0, |(at, _)| at + self.lasted_ms));
@@ -243,7 +248,7 @@ impl Session {
 
     /// The part of the talk time that may be reported while the call goes on.
     fn heard_ms(&self, now_ms: u64) -> u64 {
-        self.talked_ms(self.unheard_since_ms.unwrap_or(now_ms).min(now_ms))
+        self.talked_ms(self.heard_until_ms(now_ms))
     }
 
     /// The time that a call which has ended costs in all.

@@ -124,6 +124,9 @@ impl Entry {
         let report = call.report(now);
         session.call = call.id.0;
         session.unheard_since_ms = report.unheard_since_ms;
-        session.note_silence(report.silent_since_ms, report.end.map_or(now.unix_ms, |it| it.at_ms));
+        // An end that breaks the silence counts only once it is sure.
+        if report.end.is_none() || report.silent_since_ms.is_some() {
+            session.note_silence(report.silent_since_ms, now.unix_ms);
+        }
     }
 }

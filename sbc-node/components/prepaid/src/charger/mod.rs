@@ -71,6 +71,8 @@ pub struct Charger {
     /// The sessions that wait to see whether their calls go on somewhere, since the record was first missed.
     absent_since: BTreeMap<Key, Instant>,
     lease: Lease,
+    /// The last time at which the node may have lacked its lease.
+    lacked_lease_at: Option<Instant>,
     live_nodes: Vec<u64>,
     now: WallClock,
     out: VecDeque<Output>,
@@ -101,6 +103,7 @@ impl Charger {
             timer_of: BTreeMap::new(),
             absent_since: BTreeMap::new(),
             lease: Lease::Held,
+            lacked_lease_at: None,
             live_nodes: Vec::new(),
             now,
             out: VecDeque::new(),
@@ -183,6 +186,9 @@ impl Charger {
     }
 
     fn follow_cluster(&mut self, cluster: &dyn Cluster) {
+        if self.lease == Lease::Lost {
+            self.lacked_lease_at = Some(self.now.at);
+        }
         self.lease = match self.lease {
             _ if !cluster.has_lease() => Lease::Lost,
             Lease::Lost => Lease::BackSince(self.now.at),

@@ -207,11 +207,17 @@ impl Charger {
     ) -> Option<Instant> {
         let session = &mut entry.session;
         if session.ended_ms().is_none() {
-            let end = self.calls.of(session)?.report(self.now).end?;
+            let known = self.calls.of(session)?;
+            let report = known.report(self.now);
+            let end = report.end?;
             let call = CallId(session.call);
-            // The row gets the time now, because this node may stop before it is sure of the end.
+            // The BYE of an unheard or silent call may repeat one that its former node has had. That node writes the
+            // CDR, with the earlier time, if it gets the call back while this one is away.
+            let sure_ms = session.heard_until_ms(end.at_ms);
+            let was_away = self.lacked_lease_at.is_some_and(|at| known.reported_at() <= at);
+            // The row gets that time now, because this node may stop before it is sure of the end.
             if !end.has_moved {
-                session.note_alive(end.at_ms);
+                session.note_alive(sure_ms);
             }
             let look_at = if end.has_moved {
                 self.may_go_on(cluster, key, call, UNSEEN_AFTER)
@@ -225,9 +231,14 @@ impl Charger {
                 return look_at;
             }
             session.status = end.status;
-            match end.has_moved {
-                true => self.end_unseen(session),
-                false => session.end(end.at_ms),
+            if end.has_moved {
+                self.end_unseen(session);
+            } else if was_away && sure_ms < end.at_ms {
+                self.note_unsettled(session, "its former node may have seen an earlier end");
+                session.end(sure_ms);
+            } else {
+                session.note_silence(report.silent_since_ms, end.at_ms);
+                session.end(end.at_ms);
             }
         }
         entry.gives_up_at.get_or_insert(self.now.at + LAST_REPORT);

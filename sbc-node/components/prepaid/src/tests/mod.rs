@@ -386,6 +386,17 @@ fn a_silent_call_is_charged_until_the_outage_unless_it_comes_back_to_life() {
 }
 
 #[test]
+fn an_outage_that_a_bye_ends_uses_at_most_the_grant() {
+    let mut b = Bench::new();
+    let up = b.begin(7);
+    b.wait(4_000);
+    b.report(7, &ChargedCall { silent_since_ms: Some(b.now.unix_ms), ..up.clone() });
+    b.wait(200_000);
+    b.report(7, &b.ended(&up, false));
+    assert_eq!((b.sent(), b.doubts), (vec![(Initial, 0), (Termination, 60)], 0));
+}
+
+#[test]
 fn the_time_after_a_takeover_is_reported_only_once_the_call_has_had_media() {
     for (has_media, reports) in
         [(false, vec![(Termination, 50)]), (true, vec![(Update, 58), (Termination, 2)])]
@@ -406,6 +417,64 @@ fn the_time_after_a_takeover_is_reported_only_once_the_call_has_had_media() {
         }
         b.report(7, &ended);
         assert_eq!((b.sent(), &b.for_core[..]), (reports, &[][..]));
+    }
+}
+
+#[test]
+fn an_unheard_call_costs_only_the_time_until_its_takeover_if_its_node_fails_after_the_end() {
+    let nothing: fn(&mut Bench) = |_| ();
+    let cut: fn(&mut Bench) = |b| {
+        b.view.lacks_lease = true;
+        b.wait(2_000);
+        b.view.lacks_lease = false;
+        b.give([]);
+    };
+    let death: fn(&mut Bench) = |b| {
+        b.charger = Charger::new(2, b.now);
+        b.view.live_nodes = vec![2];
+        b.memory.rewind();
+        b.give([Input::Configure(Some(config())), peers([true, false])]);
+    };
+    for (before, after, used_s, doubts) in [
+        (nothing, nothing, 14, 0),
+        (cut, nothing, 14, 0),
+        (nothing, cut, 10, 1),
+        (nothing, death, 10, 1),
+    ] {
+        let mut b = Bench::new();
+        b.begin_elsewhere(7);
+        b.view.records.insert(CallId(7));
+        let up = b.answered(["a7", "b7"]);
+        b.wait(10_000);
+        let unheard = ChargedCall { unheard_since_ms: Some(b.now.unix_ms), ..up };
+        b.report(7, &unheard);
+        before(&mut b);
+        b.wait(BEGIN_MS + 14_000 - b.now.unix_ms);
+        b.report(7, &b.ended(&unheard, false));
+        after(&mut b);
+        b.view.records.clear();
+        b.wait(8_000);
+        assert_eq!((b.sent(), b.doubts), (vec![(Termination, used_s)], doubts));
+    }
+}
+
+#[test]
+fn an_end_without_a_lease_is_in_doubt_only_if_the_call_was_unheard_or_silent() {
+    let since = Some(BEGIN_MS + 10_000);
+    for (unheard_since_ms, silent_since_ms, used_s, doubts) in
+        [(None, None, 100, 0), (since, None, 10, 1), (None, since, 10, 1)]
+    {
+        let mut b = Bench::new();
+        b.begin_elsewhere(7);
+        let up = ChargedCall { unheard_since_ms, ..b.answered(["a7", "b7"]) };
+        b.wait(10_000);
+        b.report(7, &ChargedCall { silent_since_ms, ..up.clone() });
+        b.view.lacks_lease = true;
+        b.wait(90_000);
+        b.report(7, &b.ended(&up, true));
+        b.view.lacks_lease = false;
+        b.wait(8_000);
+        assert_eq!((b.sent(), b.doubts), (vec![(Termination, used_s)], doubts));
     }
 }
 
