@@ -41,6 +41,8 @@ const CDRS_EVERY: Duration = ms(100);
 const QUEUE_MAX: usize = 128;
 /// The time that a node which stops has to move its calls away.
 const MOVE_WITHIN: Duration = ms(5_000);
+/// The time for which a node that has joined waits for the cluster's state.
+const STATE_WITHIN: Duration = ms(60_000);
 /// A turn with more rounds than this has parts that keep each other busy for ever.
 const ROUNDS_MAX: usize = 1_000;
 
@@ -83,6 +85,7 @@ pub(crate) struct Process {
     cdr_writer: Writer,
     cdrs: CdrSink,
     runtime: Runtime,
+    started_at: Duration,
     /// The task that SIGTERM has started.
     moving_away: Option<JoinHandle<bool>>,
     is_syncing: bool,
@@ -186,6 +189,7 @@ impl Process {
             cdrs: node.get().expect("a CDR file"),
             starting: Some((node, rest.as_slice())),
             runtime,
+            started_at: now(),
             moving_away: None,
             is_syncing: false,
             is_busy: false,
@@ -366,6 +370,12 @@ impl Process {
         replication.set_closed(true);
         let moving = self.runtime.spawn(async move { replication.move_away(MOVE_WITHIN).await });
         self.moving_away = Some(moving);
+    }
+
+    /// Whether a real process would have given up its start, because no member has sent it the state.
+    pub(crate) fn has_failed_to_start(&self) -> bool {
+        now() >= self.started_at + STATE_WITHIN
+            && self.handle().read(|tables| tables.members().next().is_none())
     }
 
     pub(crate) fn is_terminating(&self) -> bool {

@@ -189,6 +189,10 @@ pub fn join(node: &mut Assembly) -> anyhow::Result<()> {
     // A node that has just joined has no tables yet.
     let address = config.advertise.clone().or(config.listen.map(|it| it.to_string()));
     keys(&handle).map_err(|error| {
+        // The node has no alarms yet.
+        for fault in handle.certificate_faults() {
+            tracing::error!(%fault, "certificate of the cluster");
+        }
         let address = address.unwrap_or_default();
         anyhow::anyhow!(
             "{error}. They must reach it at {address}: check `advertise` and the firewall"
