@@ -69,15 +69,24 @@ impl World {
 
     /// Whether a majority is sound, and has a node to which the operator leaves the calls.
     fn has_majority(&self) -> bool {
-        let cuts = [Fault::Cut, Fault::Deaf, Fault::Mute, Fault::Bridge, Fault::Full];
+        let cuts = [Fault::Cut, Fault::Deaf, Fault::Mute, Fault::Full];
         let is_sound = |node: &usize| {
             self.running(*node).is_some_and(Process::can_vote)
                 && !self.ailments.has(*node, &cuts)
+                && !self.is_behind_broken_link(*node)
                 && !self.has_lost_its_row(*node)
         };
         let serves = |node: usize| !self.nodes[node].is_witness && !self.is_out_of_service(node);
         let sound = || self.members().filter(is_sound);
         2 * sound().count() > self.members().count() && sound().any(serves)
+    }
+
+    /// A broken link between two members costs the majority one of them, but never the leader.
+    fn is_behind_broken_link(&self, node: usize) -> bool {
+        self.ailments.active.values().any(|&(fault, victim, next)| {
+            let leads = self.running(victim).is_some_and(Process::is_leader);
+            fault == Fault::Bridge && node == if leads { next } else { victim }
+        })
     }
 
     /// The machines that are members, or are to become ones.
