@@ -109,11 +109,14 @@ impl Calls {
 
     /// This node has charged all that the row with this key could charge.
     pub(crate) fn settle(&mut self, key: &Arc<str>, session: &Session) {
-        let id = self.of(session).map(|call| call.id);
-        if let Some(call) = id.and_then(|id| self.all.get_mut(&id))
-            && !call.has_settled(key)
-        {
-            call.settled.push(Arc::clone(key));
+        // The row of a late write may lead to any call that has had the leg.
+        let leg = session.answered.iter().map(|(_, tag)| Link::Leg(tag.as_str().into()));
+        let with_leg = leg.flat_map(|leg| self.by_leg.find(leg)).copied();
+        let ids: Vec<CallId> = with_leg.chain(self.of(session).map(|call| call.id)).collect();
+        for id in ids {
+            if let Some(call) = self.all.get_mut(&id).filter(|call| !call.has_settled(key)) {
+                call.settled.push(Arc::clone(key));
+            }
         }
     }
 
@@ -122,8 +125,16 @@ impl Calls {
     }
 
     pub(crate) fn remove(&mut self, id: CallId) {
-        self.all.remove(&id);
+        let answered = self.all.remove(&id).and_then(|call| call.report.answered);
         self.by_leg.set(&id, Vec::new());
+        // An earlier call of one of its legs must not pass for the last one now.
+        let legs = answered.into_iter().flat_map(|(_, tags)| tags).map(Link::Leg);
+        let others: Vec<CallId> = legs.flat_map(|leg| self.by_leg.find(leg)).copied().collect();
+        for other in others {
+            if let Some(end) = self.all.get_mut(&other).and_then(|call| call.report.end.as_mut()) {
+                end.may_go_on |= end.is_transferred;
+            }
+        }
     }
 
     /// The shards have ended, so no report will come for the calls that are left. Another node may take them over.

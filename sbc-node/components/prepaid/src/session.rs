@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use sbc_config::interconnect::{OnFailure, PrepaidConfig};
+use sbc_core::call_id::CallId;
+use sbc_core::contract::ChargedCall;
 use sbc_diameter::{
     CallInformation, Cause, CreditAnswer, CreditRequest, CreditStep, SUCCESS, UNKNOWN_SESSION_ID,
 };
@@ -46,7 +48,7 @@ pub(crate) struct Session {
     ended_ms: Option<u64>,
     /// Time does not count from here on, unless the call shows that it has outlasted an outage.
     silent_since_ms: Option<u64>,
-    /// No time from here on is reported yet, because the call may have ended before it came to this node.
+    /// No further time is reported yet, because the call may have ended at this time, on its former node.
     #[serde(skip)]
     pub(crate) unheard_since_ms: Option<u64>,
     /// The clock of these times minus the cluster's clock. Rows of earlier releases lack it.
@@ -162,6 +164,24 @@ impl Session {
         }
     }
 
+    /// Takes the answer from a report of the call. If an answer was not committed, the call rings again at the
+    /// next node, and its CDR begins with the next answer. The answer of a transfer target does not count.
+    pub(crate) fn follow_answer(&mut self, report: &ChargedCall) {
+        let is_outdated = |known_ms: u64| match &report.answered {
+            Some((at_ms, _)) => known_ms < *at_ms,
+            None => report.end.is_none_or(|end| end.status >= 300 && !end.may_go_on),
+        };
+        if self.answered.as_ref().is_some_and(|(known_ms, _)| is_outdated(*known_ms))
+            && self.parties.call == CallId(self.call).to_string()
+        {
+            self.answered = None;
+        }
+        if let (None, Some((at_ms, [_, b]))) = (&self.answered, &report.answered) {
+            self.answered = Some((*at_ms, b.to_string()));
+            self.parties.describe(report.outgoing_trunk.as_deref(), report.vector.as_deref());
+        }
+    }
+
     /// The call has ended at this time. Later reports change nothing.
     pub(crate) fn end(&mut self, at_ms: u64) {
         self.ended_ms.get_or_insert(at_ms);
@@ -246,9 +266,10 @@ impl Session {
         self.answered.as_ref().map_or(0, |(at, _)| until_ms.saturating_sub(*at))
     }
 
-    /// The part of the talk time that may be reported while the call goes on.
+    /// The part of the talk time that may be reported while the call goes on. An unheard call may have ended
+    /// some seconds before `unheard_since_ms`, if an election has delayed its takeover.
     fn heard_ms(&self, now_ms: u64) -> u64 {
-        self.talked_ms(self.heard_until_ms(now_ms))
+        if self.unheard_since_ms.is_some() { 0 } else { self.talked_ms(now_ms) }
     }
 
     /// The time that a call which has ended costs in all.

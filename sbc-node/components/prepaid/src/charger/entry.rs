@@ -113,12 +113,8 @@ impl Entry {
         if session.ended_ms().is_some() {
             return;
         }
-        if session.answered.is_none()
-            && let Some(report) = calls.get(CallId(session.call)).map(|call| call.report(now))
-            && let Some((at_ms, [_, b])) = report.answered
-        {
-            session.answered = Some((at_ms, b.to_string()));
-            session.parties.describe(report.outgoing_trunk.as_deref(), report.vector.as_deref());
+        if let Some(report) = calls.get(CallId(session.call)).map(|call| call.report(now)) {
+            session.follow_answer(&report);
         }
         let Some(call) = calls.of(session) else { return };
         let report = call.report(now);

@@ -215,13 +215,13 @@ impl Charger {
             // CDR, with the earlier time, if it gets the call back while this one is away.
             let sure_ms = session.heard_until_ms(end.at_ms);
             let was_away = self.lacked_lease_at.is_some_and(|at| known.reported_at() <= at);
-            // The row gets that time now, because this node may stop before it is sure of the end.
+            // The row gets the sure time now, because this node may stop before it is sure of the end.
             if !end.has_moved {
                 session.note_alive(sure_ms);
             }
             let look_at = if end.has_moved {
                 self.may_go_on(cluster, key, call, UNSEEN_AFTER)
-            } else if end.may_go_on {
+            } else if end.may_go_on || end.is_transferred {
                 self.may_go_on(cluster, key, call, ABSENT_MAX)
             } else {
                 // The record is about to be deleted, unless another node has overruled the end.
@@ -234,7 +234,7 @@ impl Charger {
             if end.has_moved {
                 self.end_unseen(session);
             } else if was_away && sure_ms < end.at_ms {
-                self.note_unsettled(session, "its former node may have seen an earlier end");
+                self.note_unsettled(session, "another node may have seen an earlier end");
                 session.end(sure_ms);
             } else {
                 session.note_silence(report.silent_since_ms, end.at_ms);

@@ -17,6 +17,7 @@ use sbc_diameter::{
 };
 use sbc_store::table::{Memory, Write};
 
+use crate::calls::Calls;
 use crate::charger::Charger;
 use crate::contract::{Cluster, Input, Output, Ticket};
 use crate::parties::Parties;
@@ -194,6 +195,11 @@ impl Bench {
         ChargedCall { end: Some(end), ..up.clone() }
     }
 
+    fn transferred(&self, up: &ChargedCall) -> ChargedCall {
+        let end = CallEnd { at_ms: self.now.unix_ms, is_transferred: true, ..CallEnd::default() };
+        ChargedCall { end: Some(end), ..up.clone() }
+    }
+
     fn begin(&mut self, call: u64) -> ChargedCall {
         self.give([Input::Credit(ticket(call), charge(call), 0)]);
         let up = self.answered([&format!("a{call}"), &format!("b{call}")]);
@@ -204,7 +210,7 @@ impl Bench {
     /// Writes the row of a call that node 2 has answered now.
     fn begin_elsewhere(&mut self, call: u64) {
         let key = format!("{};0", CallId(call));
-        let mut session = Session::new(format!("realm;{key}"), 2, call, Parties::default());
+        let mut session = Session::new(format!("realm;{key}"), 2, call, Parties::of(&charge(call)));
         session.open(0, &route());
         let answer = CreditAnswer { server: "one".to_owned(), ..self.answer.clone().unwrap() };
         session.take_answer(self.now.unix_ms, &config(), &route(), &answer);
@@ -276,7 +282,7 @@ fn a_session_follows_its_leg_through_a_transfer_in_either_order_of_the_reports()
         let up = b.begin(7);
         b.wait(5_000);
         let next = b.answered(["b7", "target"]);
-        let mut reports = [(7, b.ended(&up, true)), (8, next.clone())];
+        let mut reports = [(7, b.transferred(&up)), (8, next.clone())];
         reports.rotate_left(usize::from(!is_end_first));
         for (call, report) in reports {
             b.report(call, &report);
@@ -479,11 +485,82 @@ fn an_end_without_a_lease_is_in_doubt_only_if_the_call_was_unheard_or_silent() {
 }
 
 #[test]
+fn a_call_that_is_transferred_before_its_row_is_claimed_is_charged_until_then() {
+    let mut b = Bench::new();
+    b.begin_elsewhere(7);
+    let up = b.answered(["a7", "b7"]);
+    b.wait(4_000);
+    b.report(7, &b.transferred(&up));
+    b.wait(2_000);
+    assert_eq!((b.sent(), b.doubts), (vec![(Termination, 4)], 0));
+}
+
+#[test]
+fn a_call_that_its_next_node_answers_again_is_charged_from_then() {
+    let mut b = Bench::new();
+    b.begin_elsewhere(7);
+    b.wait(4_000);
+    let up = b.answered(["a7", "b7"]);
+    b.report(7, &up);
+    b.wait(2_000);
+    b.report(7, &b.ended(&up, false));
+    assert_eq!(b.sent(), [(Termination, 2)]);
+}
+
+#[test]
+fn a_call_that_rings_again_at_its_next_node_and_fails_costs_nothing() {
+    let mut b = Bench::new();
+    b.begin_elsewhere(7);
+    b.report(7, &ChargedCall::default());
+    b.wait(70_000);
+    let end = Some(CallEnd { at_ms: b.now.unix_ms, status: 487, ..CallEnd::default() });
+    b.report(7, &ChargedCall { end, ..ChargedCall::default() });
+    assert_eq!((b.sent(), &b.for_core[..]), (vec![(Termination, 0)], &[][..]));
+}
+
+#[test]
+fn a_transferred_call_is_not_the_last_of_its_leg_when_the_next_one_is_forgotten() {
+    let b = Bench::new();
+    let mut calls = Calls::default();
+    calls.take(CallId(7), b.transferred(&b.answered(["a7", "b7"])), b.now);
+    calls.take(CallId(8), b.ended(&b.answered(["b7", "target"]), true), b.now);
+    assert!(calls.get(CallId(7)).unwrap().was_last_here());
+    calls.remove(CallId(8));
+    assert!(!calls.get(CallId(7)).unwrap().was_last_here());
+}
+
+#[test]
+fn a_renewal_that_was_due_before_a_takeover_waits_for_media() {
+    let mut b = Bench::new();
+    b.begin_elsewhere(7);
+    let up = b.answered(["a7", "b7"]);
+    b.wait(57_000);
+    b.report(7, &ChargedCall { unheard_since_ms: Some(b.now.unix_ms), ..up.clone() });
+    b.wait(5_000);
+    assert_eq!(b.sent(), []);
+    b.report(7, &up);
+    assert_eq!((b.sent(), &b.for_core[..]), (vec![(Update, 62)], &[][..]));
+}
+
+#[test]
+fn a_session_is_settled_for_every_call_that_has_had_its_leg() {
+    let b = Bench::new();
+    let mut calls = Calls::default();
+    calls.take(CallId(7), b.transferred(&b.answered(["a7", "b7"])), b.now);
+    calls.take(CallId(8), b.ended(&b.answered(["b7", "target"]), false), b.now);
+    let mut session = Session::new(String::new(), 1, 8, Parties::default());
+    session.answered = Some((BEGIN_MS, "b7".to_owned()));
+    let key = "key".into();
+    calls.settle(&key, &session);
+    assert!([7, 8].iter().all(|id| calls.get(CallId(*id)).unwrap().has_settled(&key)));
+}
+
+#[test]
 fn the_row_has_the_time_of_a_transferred_call_before_its_end_is_sure() {
     let mut b = Bench::new();
     let up = b.begin(7);
     b.wait(4_000);
-    b.report(7, &b.ended(&up, true));
+    b.report(7, &b.transferred(&up));
     b.charger = Charger::new(2, b.now);
     b.view.live_nodes = vec![2];
     b.memory.rewind();

@@ -50,8 +50,10 @@ pub struct ChargedCall {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallEnd {
     pub at_ms: u64,
-    /// Another node may carry the call on, or another call one of its legs.
+    /// Another node may carry the call on.
     pub may_go_on: bool,
+    /// Another call may carry one of its legs on.
+    pub is_transferred: bool,
     /// The call has left for another node. It may have ended there before `at_ms`.
     pub has_moved: bool,
     /// The final response to its INVITE.

@@ -121,8 +121,8 @@ struct Call {
 
 impl End {
     fn at(self, clock: WallClock) -> CallEnd {
-        let (may_go_on, has_moved) = (self != End::Final, self == End::Moved);
-        CallEnd { at_ms: clock.unix_ms, may_go_on, has_moved, status: 0 }
+        let (is_transferred, has_moved) = (self == End::Transferred, self == End::Moved);
+        CallEnd { at_ms: clock.unix_ms, may_go_on: has_moved, is_transferred, has_moved, status: 0 }
     }
 }
 

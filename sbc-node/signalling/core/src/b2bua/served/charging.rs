@@ -17,16 +17,18 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let was_up = call.facts.ended_by().is_some() && call.facts.is_completed();
     let b = call.phase.b().filter(|_| call.progress() == Progress::Up || was_up);
     let tags = b.map(|b| [call.a, b].map(|leg| leg.dialog.local_tag.clone()));
+    // The time of the former report is not used, because the clock may have stepped since.
+    let tags = tags.or_else(|| known.as_ref()?.answered.as_ref().map(|(_, tags)| tags.clone()));
     let state = ChargedCall {
-        answered: call.facts.answered_ms().zip(tags).or_else(|| known.as_ref()?.answered.clone()),
+        answered: call.facts.answered_ms().zip(tags),
         silent_since_ms: call.facts.billing().silent_since_ms,
         unheard_since_ms: call.facts.unheard_since_ms(),
         outgoing_trunk: b.map(|b| b.trunk.name().clone()),
         vector: call.facts.billing().vector.clone(),
         end: is_ending.then(|| CallEnd {
             at_ms: call.facts.billed_until_ms(cx.unix_ms()),
-            may_go_on: call.may_have_moved(cx)
-                || call.facts.ended_by() == Some(EndedBy::Sbc(EndCause::Transferred)),
+            may_go_on: call.may_have_moved(cx),
+            is_transferred: call.facts.ended_by() == Some(EndedBy::Sbc(EndCause::Transferred)),
             has_moved: call.facts.ended_by().is_none(),
             status: call.facts.status(),
         }),

@@ -8,7 +8,7 @@ use super::world::*;
 use crate::call_id::CallId;
 use crate::consult::{Charge, Payer, Question, Reply};
 use crate::contract::{
-    CallEnd, ChargedCall, ComponentOrder, EndCause, EndedBy, Input, WatchReport,
+    CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, WallClock, WatchReport,
 };
 use crate::routing::{Assignment, Field, Redirects, Transfers, Translation};
 use crate::user_id::UserId;
@@ -70,6 +70,21 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
 }
 
 #[test]
+fn the_last_report_has_the_answer_in_the_present_time_of_day() {
+    let mut w = prepaid_caller();
+    w.a_invites(&sdp(SDP_A));
+    let subject = credit(&mut w, Ok(()));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
+    w.a_confirms();
+    let answered_ms = |w: &mut World| reported(w).pop().unwrap().1.answered.unwrap().0;
+    let unix_ms = answered_ms(&mut w) - 60_000;
+    w.core.follow_clock(WallClock { at: w.now, unix_ms, offset_ms: None });
+    w.input(Input::Command(Command::Forget(subject.id)));
+    assert_eq!(answered_ms(&mut w), unix_ms);
+}
+
+#[test]
 fn a_call_without_credit_is_refused_unless_it_is_an_emergency_call() {
     let mut w = prepaid_caller();
     w.a_invites(&sdp(SDP_A));
@@ -107,7 +122,8 @@ fn a_transferor_pays_for_its_target_and_the_leg_that_it_has_called_is_still_foun
     let target = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &target, 200, "target", &sdp(SDP_B));
     let last: HashMap<_, _> = reported(&mut w).into_iter().collect();
-    assert!(last[&first.id].end.unwrap().may_go_on);
+    let CallEnd { is_transferred, may_go_on, .. } = last[&first.id].end.unwrap();
+    assert!(is_transferred && !may_go_on);
     assert_eq!(&*last[&second.id].answered.as_ref().unwrap().1[0], invite.from_tag());
 }
 
