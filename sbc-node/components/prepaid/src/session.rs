@@ -175,6 +175,7 @@ impl Session {
             && self.parties.call == CallId(self.call).to_string()
         {
             self.answered = None;
+            self.lasted_ms = 0;
         }
         if let (None, Some((at_ms, [_, b]))) = (&self.answered, &report.answered) {
             self.answered = Some((*at_ms, b.to_string()));

@@ -1,11 +1,13 @@
 //! Transactions that move between nodes. This node carries on a request without a final response
 //! that another node received or sent, and silently drops one that another node has taken over.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::server::{Key, RequestKey};
+use super::invite_server::Timer;
+use super::layer::Due;
+use super::server::{Key, RequestKey, Server, ServerTimer};
 use super::{ClientId, ClientRequest, ServerId, TableFull, TransactionLayer};
 use crate::ids::Branch;
 use crate::net::Flow;
@@ -30,6 +32,24 @@ impl<O: Copy> TransactionLayer<O> {
             return None;
         }
         self.insert_adopted_server(now, from)
+    }
+
+    /// Has each failure of an INVITE over UDP that lacks its ACK retransmitted after this time.
+    pub fn repeat_failures(&mut self, now: Instant, after: Duration) {
+        let timer = ServerTimer::Invite(Timer::G);
+        for index in self.servers.indexes_where(Server::repeats_failure) {
+            let Some((_, server)) = self.servers.get(index) else { continue };
+            server.timers.start(&mut self.wheel, now, (timer.place(), timer), after);
+            server.timers.settle(&mut self.wheel, Due::Server(index));
+        }
+    }
+
+    /// Stops repeating the failure of an INVITE that another node has accepted with this 2xx.
+    pub fn forget_failure(&mut self, ok: &Message) {
+        let index = self.matcher.server(ok).ok().and_then(|key| self.by_fingerprint.get(&key));
+        if index.and_then(|index| self.servers.peek(*index)).is_some_and(Server::repeats_failure) {
+            self.forget_request(ok);
+        }
     }
 
     /// Carries on the INVITE client transaction of another node. If it had a provisional response

@@ -90,6 +90,12 @@ impl<O> Server<O> {
         }
     }
 
+    /// Whether it repeats the failure of an INVITE until the ACK comes.
+    pub(super) fn repeats_failure(&self) -> bool {
+        matches!(self.machine, Machine::Invite(InviteServer::Completed { .. }))
+            && !is_reliable(&self.dest)
+    }
+
     /// Whether its final response is kept, because the peer may lack it.
     pub(super) fn keeps_final(&self) -> bool {
         matches!(
@@ -269,17 +275,6 @@ impl<O: Copy> TransactionLayer<O> {
         if server.awaits_final() && !server.response.is_empty() {
             let response = server.response.clone();
             self.send(dest, response, seal_token(Side::Server, index, generation));
-        }
-    }
-
-    /// Retransmits at once each failure of an INVITE over UDP that has no ACK.
-    pub fn repeat_failures(&mut self, now: Instant) {
-        let timer = ServerTimer::Invite(ist::Timer::G);
-        for index in self.servers.indexes_where(|server| {
-            matches!(server.machine, Machine::Invite(InviteServer::Completed { .. }))
-                && !is_reliable(&server.dest)
-        }) {
-            self.step_server(now, index, Cause::Timer(timer), &mut Context::default());
         }
     }
 

@@ -21,6 +21,9 @@ use crate::sip::Message;
 
 /// The Reason with which a call ends that cannot follow its address.
 const ADDRESS_MOVED: &str = "SIP;cause=503;text=\"Address moved\"";
+/// Failures wait this long when their address is back, so that its calls are usually adopted first. Another
+/// node may have answered one of them, while this one refused a copy of the same INVITE.
+const FAILURES_AFTER: Duration = Duration::from_millis(50);
 
 impl CallTable {
     /// Suspends or ends the unanswered calls of groups that leave. Returns the number of calls that
@@ -121,13 +124,13 @@ impl CallTable {
         }
     }
 
-    /// Repeats at once the final responses to INVITEs that have no ACK.
+    /// Repeats the final responses to INVITEs that have no ACK.
     ///
     /// Those that were sent while the group was away are lost, and a peer that has a 100 does not
     /// repeat its request. The timer may take 4 s more. If the group moves on in that time, the peer
     /// never gets its response.
     fn repeat_final_responses(&mut self, cx: &mut Cx<'_>, group: u32) {
-        cx.env.txn.repeat_failures(cx.now);
+        cx.env.txn.repeat_failures(cx.now, FAILURES_AFTER);
         let is_waiting = |leg: &Leg| leg.group == group && leg.dialog.awaits_ack();
         for key in self.keys_where(|call| legs(call).any(is_waiting)) {
             self.with(cx, key, |call, cx| {

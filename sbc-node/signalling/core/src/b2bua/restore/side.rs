@@ -384,7 +384,11 @@ impl UserAgent<'_> {
         }
         // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
         let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
-        let data = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
+        let data: Bytes = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
+        // This node may have refused a copy of the INVITE while it lacked the address.
+        if let Ok(ok) = sip::parse(data.clone(), &Limits::NONE) {
+            cx.env.txn.forget_failure(&ok);
+        }
         let hop = self.leg.hop;
         let transport =
             Some(hop.target.transport).filter(|it| it.is_fronted()).unwrap_or(Transport::Udp);

@@ -205,8 +205,28 @@ fn a_2xx_whose_commit_fails_in_transit_stays_in_the_record_until_the_address_is_
 }
 
 #[test]
-fn a_final_response_without_an_ack_is_repeated_as_soon_as_its_address_is_back() {
-    for (status, rest) in [(200, hold_answer()), (488, String::new())] {
+fn the_failure_of_an_invite_that_another_node_has_answered_is_not_repeated() {
+    let (mut record, call) = super::lost_call();
+    record.answered_ms = 1_000_000;
+    let mut w = super::survivor();
+    w.a_invites(&sdp(SDP_A));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 486, "b", "");
+    w.expect(Who::B, "ACK");
+    w.expect(Who::A, "486");
+    group_is(&mut w, GroupChange::Lost);
+    group_is(&mut w, GroupChange::Held);
+    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    w.expect(Who::A, "200");
+    a_acks(&mut w, &call.ok);
+    w.ms(40_000);
+    w.nothing(Who::A);
+    assert_eq!(w.core.calls().count(), 1);
+}
+
+#[test]
+fn a_final_response_without_an_ack_is_repeated_when_its_address_is_back() {
+    for (status, rest, after_ms) in [(200, hold_answer(), 0), (488, String::new(), 50)] {
         let (mut w, call) = call_in_cluster();
         a_says(&mut w, &call, "INVITE", 102, &hold_offer());
         let invite = w.expect(Who::B, "INVITE");
@@ -215,6 +235,7 @@ fn a_final_response_without_an_ack_is_repeated_as_soon_as_its_address_is_back() 
         group_is(&mut w, GroupChange::Lost);
         w.nothing(Who::A);
         group_is(&mut w, GroupChange::Held);
+        w.ms(after_ms);
         assert_eq!(w.expect(Who::A, &status.to_string()).as_bytes(), first.as_bytes());
     }
 }
