@@ -70,6 +70,8 @@ pub struct Charger {
     timer_of: BTreeMap<Key, Instant>,
     /// The sessions that wait to see whether their calls go on somewhere, since the record was first missed.
     absent_since: BTreeMap<Key, Instant>,
+    /// The open requests in the rows of other nodes, each with its attempt and the time at which it was first seen.
+    foreign_requests: BTreeMap<Key, (u32, Instant)>,
     lease: Lease,
     /// The last time at which the node may have lacked its lease.
     lacked_lease_at: Option<Instant>,
@@ -102,6 +104,7 @@ impl Charger {
             timers: BTreeSet::new(),
             timer_of: BTreeMap::new(),
             absent_since: BTreeMap::new(),
+            foreign_requests: BTreeMap::new(),
             lease: Lease::Held,
             lacked_lease_at: None,
             live_nodes: Vec::new(),
@@ -157,7 +160,7 @@ impl Charger {
 
     /// Whether no node has a session.
     pub(crate) fn is_idle(&self) -> bool {
-        self.rows.is_empty() && self.sessions.is_empty()
+        self.rows.is_empty() && self.sessions.is_empty() && self.foreign_requests.is_empty()
     }
 
     #[cfg(test)]

@@ -17,8 +17,9 @@ use crate::session::Session;
 const ABSENT_MAX: Duration = Duration::from_secs(1);
 /// The node that has seen the end of a call gets this time to claim its row, which is more than a write may take.
 const UNSEEN_AFTER: Duration = Duration::from_secs(6);
-/// The time that a living owner gets to close its open request, when its call has come here.
-const HAND_OVER: Duration = Duration::from_secs(3);
+/// The time that a living owner gets to close a request, before the node with its call claims the row. It covers
+/// the default timeout and a write. It counts from the request, so no further move or transfer prolongs it.
+const HAND_OVER: Duration = Duration::from_millis(3_500);
 /// The last report of a call is given up after this time.
 const LAST_REPORT: Duration = Duration::from_secs(3_600);
 
@@ -37,6 +38,7 @@ impl Charger {
         self.parked.remove(key);
         self.unrouted.remove(key);
         let row = self.rows.get(key);
+        self.follow_foreign_request(key, row.as_ref());
         self.follow_taken(key, row.as_ref());
         let entry = self.own.remove(key).or_else(|| self.claim(cluster, key, row.as_ref()?));
         let entry = entry.and_then(|entry| self.advance(cluster, key, entry, row.as_ref()));
@@ -59,6 +61,14 @@ impl Charger {
             self.parked.insert(key.clone());
         }
         self.lease == Lease::Held
+    }
+
+    fn follow_foreign_request(&mut self, key: &Key, row: Option<&Session>) {
+        let known = self.foreign_requests.remove(key);
+        if let Some(row) = row.filter(|row| row.is_open() && row.owner != self.node) {
+            let same = known.filter(|(attempt, _)| *attempt == row.attempts);
+            self.foreign_requests.insert(key.clone(), same.unwrap_or((row.attempts, self.now.at)));
+        }
     }
 
     /// Begins a new session for a call that has stayed here while another node has closed its row. That node has
@@ -93,7 +103,7 @@ impl Charger {
         let is_known = call.is_some_and(|call| !call.is_overruled && !call.has_moved());
         let has_come = call.is_some_and(Call::was_last_here) && row.ended_ms().is_none();
         // Only the owner can learn whether a server has taken its open request.
-        let closed_by = call.filter(|_| row.is_open()).map(|call| call.reported_at() + HAND_OVER);
+        let closed_by = self.foreign_requests.get(key).map(|(_, since)| *since + HAND_OVER);
         let has_owner = row.owner != self.node && self.live_nodes.contains(&row.owner);
         if (has_owner && !has_come) || !self.holds_lease_for(key) {
             return None;

@@ -22,7 +22,7 @@ use crate::charger::Charger;
 use crate::contract::{Cluster, Input, Output, Ticket};
 use crate::parties::Parties;
 use crate::route::Route;
-use crate::session::Session;
+use crate::session::{Session, key_of};
 use CreditStep::{Initial, Termination, Update};
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
@@ -208,7 +208,7 @@ impl Bench {
     }
 
     /// Writes the row of a call that node 2 has answered now.
-    fn begin_elsewhere(&mut self, call: u64) {
+    fn begin_elsewhere(&mut self, call: u64) -> Session {
         let key = format!("{};0", CallId(call));
         let mut session = Session::new(format!("realm;{key}"), 2, call, Parties::of(&charge(call)));
         session.open(0, &route());
@@ -216,6 +216,7 @@ impl Bench {
         session.take_answer(self.now.unix_ms, &config(), &route(), &answer);
         session.answered = Some((self.now.unix_ms, format!("b{call}")));
         self.memory.write(0, Write::put(&key, &session, None));
+        session
     }
 
     fn sent(&mut self) -> Vec<(CreditStep, u64)> {
@@ -314,7 +315,7 @@ fn a_call_ends_with_its_credit_if_the_server_is_silent_or_withdraws_it() {
 #[test]
 fn a_node_reports_the_calls_of_one_that_is_down_unless_they_go_on() {
     let mut b = Bench::new();
-    (7..=8).for_each(|call| b.begin_elsewhere(call));
+    (7..=8).for_each(|call| _ = b.begin_elsewhere(call));
     let up = b.answered(["a8", "b8"]);
     b.view.records.insert(CallId(8));
     b.wait(3_000);
@@ -496,6 +497,24 @@ fn a_call_that_is_transferred_before_its_row_is_claimed_is_charged_until_then() 
 }
 
 #[test]
+fn a_transfer_does_not_prolong_the_wait_for_the_open_request_of_the_former_node() {
+    let mut b = Bench::new();
+    let mut session = b.begin_elsewhere(7);
+    let up = b.answered(["a7", "b7"]);
+    b.wait(55_000);
+    session.open(b.now.unix_ms, &route());
+    let key = key_of(&session.id);
+    b.memory.write(0, Write::put(key, &session, None));
+    b.report(7, &up);
+    b.wait(3_000);
+    b.report(7, &b.transferred(&up));
+    b.report(8, &b.answered(["b7", "target"]));
+    assert_eq!(b.sent(), []);
+    b.wait(1_000);
+    assert_eq!((b.sent(), b.doubts), (vec![(Update, 3)], 1));
+}
+
+#[test]
 fn a_call_that_its_next_node_answers_again_is_charged_from_then() {
     let mut b = Bench::new();
     b.begin_elsewhere(7);
@@ -593,7 +612,7 @@ fn a_call_and_a_second_cost_the_same_beside_100_and_100_000_others() {
     let work_beside = |others: u64| {
         let mut b = Bench::new();
         (0..others / 10).for_each(|call| _ = b.begin(call));
-        (others / 10..others).for_each(|call| b.begin_elsewhere(call));
+        (others / 10..others).for_each(|call| _ = b.begin_elsewhere(call));
         b.give([]);
         let (visits, writes) = (b.charger.visits, b.writes);
         (0..5).for_each(|_| b.wait(1_000));
