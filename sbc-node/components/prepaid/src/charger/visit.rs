@@ -18,7 +18,8 @@ const ABSENT_MAX: Duration = Duration::from_secs(1);
 /// The node that has seen the end of a call gets this time to claim its row, which is more than a write may take.
 const UNSEEN_AFTER: Duration = Duration::from_secs(6);
 /// The time that a living owner gets to close a request, before the node with its call claims the row. It covers
-/// the default timeout and a write. It counts from the request, so no further move or transfer prolongs it.
+/// the default timeout and a usual write. It counts from when this node first sees the request in the row, so no
+/// further move or transfer prolongs it.
 const HAND_OVER: Duration = Duration::from_millis(3_500);
 /// The last report of a call is given up after this time.
 const LAST_REPORT: Duration = Duration::from_secs(3_600);

@@ -36,6 +36,17 @@ fn due(session: &mut Session, now_ms: u64) -> Option<(CreditStep, u32, u64)> {
 }
 
 #[test]
+fn the_time_after_a_first_answer_does_not_count_after_a_second_one() {
+    let mut session = answered(&granting(60));
+    session.parties.call = CallId(7).to_string();
+    session.note_alive(14_000);
+    let answered = Some((20_000, ["a".into(), "tag".into()]));
+    session.follow_answer(&ChargedCall { answered, ..ChargedCall::default() });
+    session.end_unseen();
+    assert_eq!(due(&mut session, 30_000), Some((CreditStep::Termination, 1, 0)));
+}
+
+#[test]
 fn the_reports_add_up_to_the_call() {
     let mut session = answered(&granting(60));
     assert_eq!(due(&mut session, 64_900), None);

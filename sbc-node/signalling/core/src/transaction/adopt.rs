@@ -34,7 +34,7 @@ impl<O: Copy> TransactionLayer<O> {
         self.insert_adopted_server(now, from)
     }
 
-    /// Has each failure of an INVITE over UDP that lacks its ACK retransmitted after this time.
+    /// Retransmits after this time each failure of an INVITE over UDP that lacks its ACK.
     pub fn repeat_failures(&mut self, now: Instant, after: Duration) {
         let timer = ServerTimer::Invite(Timer::G);
         for index in self.servers.indexes_where(Server::repeats_failure) {

@@ -144,8 +144,8 @@ struct World {
     /// The process that has last written each row.
     writers: BTreeMap<String, (usize, u32)>,
     marks: BTreeMap<&'static str, u64>,
-    /// The run is a replay, which prints what happens.
-    is_told: bool,
+    /// A replay prints what happens.
+    is_replay: bool,
 }
 
 impl World {
@@ -183,7 +183,7 @@ impl World {
             terms,
             writers: BTreeMap::new(),
             marks: BTreeMap::new(),
-            is_told: variable("SEED").is_some(),
+            is_replay: variable("SEED").is_some(),
         };
         for node in 0..NODES {
             let wall_error_ms = world.dice.pick(&[0, 0, 333, 7_200_000]);
@@ -234,8 +234,8 @@ impl World {
         *self.marks.entry(mark).or_default() += 1;
     }
 
-    fn tell(&self, node: usize, what: fmt::Arguments<'_>) {
-        if self.is_told {
+    fn print(&self, node: usize, what: fmt::Arguments<'_>) {
+        if self.is_replay {
             println!("{:6} ms, node {node} with {:?}: {what}", self.now_ms, self.nodes[node].fault);
         }
     }
@@ -282,7 +282,7 @@ impl World {
                 let (name, former) = (write.name.clone(), write.terms.clone());
                 self.log.write(0, write);
                 let RowNews { changes, written, .. } = self.log.news(0);
-                self.tell(writer.0, format_args!("the log has changed {changes:?}"));
+                self.print(writer.0, format_args!("the log has changed {changes:?}"));
                 if !changes.is_empty()
                     && let Some(last) = self.writers.insert(name, writer).filter(|it| *it != writer)
                 {
@@ -310,7 +310,7 @@ impl World {
 
     fn strike(&mut self, fault: Fault, node: usize) {
         let lasts_ms = self.dice.pick(&[300, 1_200, 2_500, 9_000]);
-        self.tell(node, format_args!("{fault:?} for {lasts_ms} ms"));
+        self.print(node, format_args!("{fault:?} for {lasts_ms} ms"));
         match fault {
             OfServer(trouble) => self.trouble(node, trouble, lasts_ms),
             _ if self.nodes[node].fault.is_some() => {}
@@ -413,7 +413,7 @@ impl World {
         let clock = self.clock(self.nodes[node].wall_error_ms);
         let end = end.map(|end| end.at(clock));
         let report = ChargedCall { end, ..self.state(number) };
-        self.tell(node, format_args!("{id} {report:?}"));
+        self.print(node, format_args!("{id} {report:?}"));
         self.nodes[node].inputs.push(Input::Call(id, report, clock));
     }
 
@@ -481,7 +481,7 @@ impl World {
 
     fn carry_out(&mut self, node: usize, output: Output) {
         let process = (node, self.nodes[node].life);
-        self.tell(node, format_args!("{output:?}"));
+        self.print(node, format_args!("{output:?}"));
         match output {
             Output::Write(write) => {
                 let takes_ms = match self.nodes[node].fault {
