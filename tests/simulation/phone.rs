@@ -63,6 +63,8 @@ pub(crate) struct Phone {
     target: String,
     seq: u32,
     remote_seq: u32,
+    /// The SBC's tag in the request that has set `remote_seq`.
+    remote_seq_tag: Option<String>,
     branches: u32,
     version: u64,
     peer_sdp: Option<PeerSdp>,
@@ -91,6 +93,7 @@ impl Phone {
             target: String::new(),
             seq: 0,
             remote_seq: 0,
+            remote_seq_tag: None,
             branches: 0,
             version: 0,
             peer_sdp: None,
@@ -267,6 +270,10 @@ impl Phone {
     fn offer_accepted(&mut self, request: &Message, response: &Message) {
         let is_first = request.tag("To").is_none();
         if is_first {
+            // §12.1.2. Another node may have sent requests in a dialog whose 200 was lost.
+            if self.remote_seq_tag.as_deref() != response.tag("To") {
+                self.remote_seq = 0;
+            }
             self.to = response.value("To").to_owned();
             self.state = State::Talking;
             self.notices.push(Notice::Answered);
@@ -320,6 +327,7 @@ impl Phone {
             }
             method => {
                 self.remote_seq = request.seq();
+                self.remote_seq_tag = request.tag("From").map(str::to_owned);
                 self.take_in_dialog(method, request)
             }
         };

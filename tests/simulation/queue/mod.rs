@@ -14,6 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_core::b2bua::CallState;
 use sbc_core::contract::{Input, MediaReport};
 use sbc_core::media::MediaId;
 use sbc_core::routing::TrunkConfig;
@@ -198,6 +199,14 @@ impl World {
         self.advance_centre();
     }
 
+    /// Whether a node still wants the call that it has begun with this Call-ID.
+    fn is_dialled(&self, call_id: &str) -> bool {
+        let processes = self.nodes.iter().filter_map(|node| node.process());
+        let calls = processes.flat_map(|process| process.shards.calls());
+        let mut legs = calls.filter(|call| call.state != CallState::Ending).filter_map(|it| it.b);
+        legs.any(|b| b.leg.call_id == call_id)
+    }
+
     fn ring_agent(&mut self, agent: usize, invite: &Message) {
         let number = self.centre.caller_in(invite);
         let (part, caller) = (&self.plan.cast.agents[agent], &self.centre.callers[number]);
@@ -216,8 +225,10 @@ impl World {
             Device::Outside | Device::None => network::peer(INSIDE),
         };
         // RFC 3261 §9.1: the SBC may have given up a lost INVITE, but cannot cancel it before a response.
-        let began = self.centre.evidence.offers.get(invite.value("Call-ID"));
-        let was_lost = !self.plan.is_gentle() && began.is_some_and(|began| *began + T1 <= now());
+        // The first copies may also have been lost on their way to the node that sends them.
+        let call_id = invite.value("Call-ID");
+        let is_late = self.centre.evidence.offers.get(call_id).is_some_and(|at| *at + T1 <= now());
+        let was_lost = !self.plan.is_gentle() && (is_late || !self.is_dialled(call_id));
         let mut phone = Phone::new(name, self.centre.media_at(address), self.centre.dice.fork());
         if invite.header("Replaces").is_some() {
             return self.replace_line(agent, invite, phone);
