@@ -18,7 +18,7 @@ use sbc_tests::sipp::Sipp;
 use sbc_tests::{can_make_namespaces, wait_for};
 use tempfile::TempDir;
 
-use crate::line::{Phone, certify};
+use crate::line::{Over, Phone, certify};
 
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
@@ -234,10 +234,17 @@ fn a_request_of_a_call_without_a_row_reaches_the_node_that_made_its_tag() {
 
     let (begin, last) = dialog.remote.split_at(dialog.remote.len() - 1);
     let remote = format!("{begin}{}", u8::from(last == "0"));
-    assert_eq!(bye_by("10.1.0.13", Dialog { remote, seq: 2, ..dialog.clone() }), Some(481));
+    let unknown = Dialog { remote, seq: 2, ..dialog.clone() };
+    assert_eq!(bye_by("10.1.0.13", unknown.clone()), Some(481));
     let refusals = |node| shared.metric(node, "sbc_unknown_dialogs_total");
     wait_for("the maker's count", LONG, || (refusals(1) > 0).then_some(()));
     assert_eq!(refusals(3), 0);
+    // A BYE over a connection is also answered by the node that it reaches.
+    let before = refusals(1);
+    let mut line = Phone::open(&shared, "10.1.0.13", Over::Tcp);
+    line.send(&unknown.request("BYE", "TCP 10.1.0.10:5060;branch=z9hG4bKline").end());
+    assert_eq!(status(&line.next()), Some(481));
+    wait_for("both counts", LONG, || (refusals(1) > before && refusals(3) > 0).then_some(()));
     assert_eq!(bye_by("10.1.0.12", Dialog { seq: 3, ..dialog }), Some(200));
     wait_for("the callee's CANCEL", LONG, || callee.received("CANCEL").pop());
 }

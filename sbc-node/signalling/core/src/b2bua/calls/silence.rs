@@ -12,7 +12,6 @@ use super::call::Call;
 use crate::b2bua::call::{Liveness, Silence, slot};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::replica::groups;
-use crate::b2bua::view::CallView;
 use crate::contract::{EndCause, ReplicatedCall, ReplicatedStreamSide};
 use crate::media::{Side, StreamStats};
 use crate::net::{Flow, INTERNAL};
@@ -28,21 +27,28 @@ const MEDIA_WITHIN: Duration = Duration::from_secs(5);
 pub(super) const PATIENCE_MS: u64 = 300_000;
 /// A shorter time without a majority is an ordinary election.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
+/// The cluster may count an outage from this time on. It counts from its last entry of the clock, up to 1 s before
+/// the fault, and a lease lasts up to 1 s beyond the fault.
+const CLUSTER_OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 impl CallTable {
     /// Must be called when the node has its majority back. The calls whose addresses were away since `lost_at`
-    /// have had an outage.
+    /// have had an outage. The others are written again, because a next node would take a record from before an
+    /// outage of the cluster for that of a silent call.
     pub(super) fn note_outage(&mut self, cx: &mut Cx<'_>, lost_at: Instant) {
         let lasted = cx.now.saturating_duration_since(lost_at);
-        if lasted <= OUTAGE_MIN {
+        if lasted <= CLUSTER_OUTAGE_MIN {
             return;
         }
-        let was_unserved = |call: CallView<'_>| {
-            call.phase.up().is_some()
-                && groups(call).any(|group| cx.env.node.groups.state(group) == GroupState::Absent)
-        };
-        for key in self.keys_where(was_unserved) {
-            self.with(cx, key, |call, cx| call.fall_silent(cx, lasted));
+        for key in self.keys_where(|call| call.phase.up().is_some()) {
+            self.with(cx, key, |call, cx| {
+                let is_absent = |group| cx.env.node.groups.state(group) == GroupState::Absent;
+                if lasted > OUTAGE_MIN && groups(call.view()).any(is_absent) {
+                    call.fall_silent(cx, lasted);
+                } else if call.silence.is_none() {
+                    call.replica.is_unconfirmed = true;
+                }
+            });
         }
     }
 }

@@ -214,6 +214,24 @@ fn a_call_whose_address_was_away_without_a_majority_has_had_an_outage() {
 }
 
 #[test]
+fn a_call_that_is_served_after_an_outage_of_the_cluster_gets_a_newer_record() {
+    for (lost_ms, loses_address, writes) in
+        [(900, true, 0), (2_800, true, 1), (60_000, false, 1), (60_000, true, 0)]
+    {
+        let (mut w, _) = call_with(settings(1));
+        let (group, before) = (w.records[0].group(), w.records.len());
+        w.input(Input::Command(Command::MajorityLost(w.now)));
+        if loses_address {
+            w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
+        }
+        w.ms(lost_ms);
+        w.input(Input::Command(Command::MajorityBack));
+        w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
+        assert_eq!(w.records.len() - before, writes, "after {lost_ms} ms");
+    }
+}
+
+#[test]
 fn a_stall_counts_as_time_without_a_majority() {
     let (mut w, _) = call_with(settings(1));
     let group = w.records[0].group();
