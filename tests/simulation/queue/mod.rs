@@ -225,7 +225,7 @@ impl World {
             Device::Outside | Device::None => network::peer(INSIDE),
         };
         // RFC 3261 §9.1: the SBC may have given up a lost INVITE, but cannot cancel it before a response.
-        // The first copies may also have been lost on their way to the node that sends them.
+        // Copies that are lost between two nodes are not seen here, so any INVITE that is given up counts as lost.
         let call_id = invite.value("Call-ID");
         let is_late = self.centre.evidence.offers.get(call_id).is_some_and(|at| *at + T1 <= now());
         let was_lost = !self.plan.is_gentle() && (is_late || !self.is_dialled(call_id));

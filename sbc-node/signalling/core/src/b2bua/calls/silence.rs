@@ -28,7 +28,7 @@ pub(super) const PATIENCE_MS: u64 = 300_000;
 /// A shorter time without a majority is an ordinary election.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// The cluster may count an outage from this time on. It counts from its last entry of the clock, up to 1 s before
-/// the fault, and a lease lasts up to 1 s beyond the fault.
+/// the fault, and the default lease lasts 1 s beyond the fault.
 const CLUSTER_OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 impl CallTable {
