@@ -600,13 +600,34 @@ fn a_step_of_the_wall_clock_in_an_outage_that_the_node_has_seen_is_not_missed_ti
     assert!(tables.unix_ms() > 7_200_000, "the time of day follows the step");
 }
 
+fn clock_entry(index: u64, clock: pb::Clock) -> Entry {
+    let command = Some(pb::Command { op: Some(pb::command::Op::Clock(clock)) });
+    let proposal = pb::Proposal { version: FORMAT_VERSION, command, ..pb::Proposal::default() };
+    Entry { index, term: 1, data: proposal.encode_to_vec().into(), ..Entry::default() }
+}
+
+#[test]
+fn a_step_back_that_is_committed_only_after_an_outage_is_not_missed_time() {
+    let entry = |index: u64, offset_ms| {
+        let nodes = (1..=3).map(|node| pb::WallClock { node, offset_ms }).collect();
+        let wall_clocks = Some(pb::WallClocks { agreed_ms: offset_ms, nodes, is_complete: true });
+        clock_entry(index, pb::Clock { now_ms: 100_000 + index, wall_clocks })
+    };
+    let mut log = recovered(entry(2, 0));
+    log.hard_state.commit = 2;
+    log.entries.push(entry(3, -7_200_000));
+    let mut now = Time::ZERO;
+    let mut core = RaftNode::new(config(), log, LeaseCell::default(), now).expect("a core");
+    (0..12).for_each(|_| settle(&mut core, &mut now));
+    let tables = core.tables();
+    let tables = tables.read();
+    assert!(tables.outages().unserved_since(0, tables.clock_ms()).is_some());
+    assert_eq!(tables.outages().corrections().count(), 0);
+}
+
 #[test]
 fn an_outage_of_unknown_length_follows_the_last_entry_of_the_clock_that_is_not_applied_yet() {
-    let clock = pb::command::Op::Clock(pb::Clock { now_ms: 100_000, wall_clocks: None });
-    let command = Some(pb::Command { op: Some(clock) });
-    let proposal = pb::Proposal { version: FORMAT_VERSION, command, ..pb::Proposal::default() };
-    let data = proposal.encode_to_vec().into();
-    let entry = Entry { index: 2, term: 1, data, ..Entry::default() };
+    let entry = clock_entry(2, pb::Clock { now_ms: 100_000, wall_clocks: None });
     let mut now = Time::ZERO;
     let core = RaftNode::new(config(), recovered(entry), LeaseCell::default(), now);
     let mut core = core.expect("a core");

@@ -103,12 +103,12 @@ fn first_origin(readings: &[Reading], least_ms: i64) -> i64 {
     origins(false).max().or(guessed).unwrap_or(least_ms + UNKNOWN_OUTAGE_MS).max(least_ms)
 }
 
-/// The time of an entry of the clock; `None` for any other entry.
-fn clock_in(entry: &Entry) -> Option<u64> {
+/// `None` for any other entry than one of the clock.
+fn clock_in(entry: &Entry) -> Option<pb::Clock> {
     let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
     let proposal = is_normal.then(|| pb::Proposal::decode(entry.data.clone()))?.ok()?;
     let Op::Clock(clock) = proposal.command?.op? else { return None };
-    Some(clock.now_ms)
+    Some(clock)
 }
 
 /// The median. An even number has two values in the middle, and `before` then changes as little as it can.
@@ -258,12 +258,16 @@ impl RaftNode {
         self.move_clock();
     }
 
-    /// The last time in this node's log. A new leader commits its entries that are not applied yet.
-    fn last_clock_ms(&self) -> u64 {
+    /// The last entry of the clock in this node's log, unless it is applied. A new leader commits it.
+    fn unapplied_clock(&self) -> Option<pb::Clock> {
         let log = self.raft.store();
-        let unapplied = log.between(self.applied, log.last());
-        let logged_ms = unapplied.and_then(|entries| entries.rev().find_map(clock_in));
-        self.tables.read().clock_ms().max(logged_ms.unwrap_or(0))
+        log.between(self.applied, log.last())?.rev().find_map(clock_in)
+    }
+
+    /// The last time in this node's log.
+    fn last_clock_ms(&self) -> u64 {
+        let logged_ms = self.unapplied_clock().map_or(0, |clock| clock.now_ms);
+        self.tables.read().clock_ms().max(logged_ms)
     }
 
     /// Puts the guesses that would have made the outage longer into the first entry, as the offsets of
@@ -297,12 +301,13 @@ impl RaftNode {
     }
 
     /// The offsets for an entry of the clock. In the entry that ends an outage, a wall clock that has gained
-    /// puts the outage's length in doubt. So a leader that knows the length repeats the former offsets there.
+    /// puts the outage's length in doubt. So a leader that knows the length repeats the offsets of the entry before.
     fn wall_clocks_at(&self, now_ms: u64) -> Option<pb::WallClocks> {
         let tables = self.tables.read();
         let has_doubt = self.time.former_rows.as_ref().is_some_and(|it| it.await_entry(&tables));
         if tables.ends_outage(now_ms) && !has_doubt {
-            return tables.wall_clocks().cloned();
+            let logged = self.unapplied_clock().and_then(|clock| clock.wall_clocks);
+            return logged.or_else(|| tables.wall_clocks().cloned());
         }
         drop(tables);
         Some(self.wall_clocks())
