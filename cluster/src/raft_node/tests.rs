@@ -607,22 +607,34 @@ fn clock_entry(index: u64, clock: pb::Clock) -> Entry {
 }
 
 #[test]
-fn a_step_back_that_is_committed_only_after_an_outage_is_not_missed_time() {
+fn a_step_that_is_committed_only_after_an_outage_does_not_change_its_length() {
+    const HOUR_MS: i64 = 3_600_000;
+    const OFFSET_MS: i64 = 1_000 * HOUR_MS;
     let entry = |index: u64, offset_ms| {
         let nodes = (1..=3).map(|node| pb::WallClock { node, offset_ms }).collect();
         let wall_clocks = Some(pb::WallClocks { agreed_ms: offset_ms, nodes, is_complete: true });
         clock_entry(index, pb::Clock { now_ms: 100_000 + index, wall_clocks })
     };
-    let mut log = recovered(entry(2, 0));
-    log.hard_state.commit = 2;
-    log.entries.push(entry(3, -7_200_000));
-    let mut now = Time::ZERO;
-    let mut core = RaftNode::new(config(), log, LeaseCell::default(), now).expect("a core");
-    (0..12).for_each(|_| settle(&mut core, &mut now));
-    let tables = core.tables();
-    let tables = tables.read();
-    assert!(tables.outages().unserved_since(0, tables.clock_ms()).is_some());
-    assert_eq!(tables.outages().corrections().count(), 0);
+    for step_ms in [-2 * HOUR_MS, 2 * HOUR_MS] {
+        for outage_ms in [30_000, 3 * HOUR_MS] {
+            let mut log = recovered(entry(2, OFFSET_MS));
+            log.hard_state.commit = 2;
+            log.entries.push(entry(3, OFFSET_MS + step_ms));
+            let mut now = Time::ZERO;
+            let mut core = RaftNode::new(config(), log, LeaseCell::default(), now).expect("a core");
+            core.set_wall_origin(OFFSET_MS + step_ms + 100_000 + outage_ms);
+            (0..12).for_each(|_| settle(&mut core, &mut now));
+            let tables = core.tables();
+            let tables = tables.read();
+            let since_start_ms = tables.clock_ms().cast_signed() - 100_000 - outage_ms;
+            assert!(
+                (0..=2_000).contains(&since_start_ms),
+                "{step_ms} {outage_ms}: {since_start_ms}"
+            );
+            assert_eq!(tables.outages().corrections().count(), 0, "{step_ms} {outage_ms}");
+            assert_eq!(tables.wall_clocks().map(|it| it.agreed_ms), Some(OFFSET_MS + step_ms));
+        }
+    }
 }
 
 #[test]

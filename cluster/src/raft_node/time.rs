@@ -111,6 +111,10 @@ fn clock_in(entry: &Entry) -> Option<pb::Clock> {
     Some(clock)
 }
 
+fn offset_of(clocks: &pb::WallClocks, node: NodeId) -> Option<i64> {
+    clocks.nodes.iter().find(|clock| clock.node == node.0).map(|clock| clock.offset_ms)
+}
+
 /// The median. An even number has two values in the middle, and `before` then changes as little as it can.
 fn agree(mut offsets: Vec<i64>, before: i64) -> i64 {
     offsets.sort_unstable();
@@ -155,9 +159,8 @@ impl RaftNode {
 
     /// The offset by which a node turns its wall clock into a guess.
     fn former_offset_ms(&self, node: NodeId) -> i64 {
-        let tables = self.tables.read();
-        let agreed_ms = tables.wall_clocks().map_or(0, |clocks| clocks.agreed_ms);
-        tables.wall_offset_ms(node).unwrap_or(agreed_ms)
+        let clocks = self.last_wall_clocks().unwrap_or_default();
+        offset_of(&clocks, node).unwrap_or(clocks.agreed_ms)
     }
 
     fn clock_ms_from(&self, origin_ms: i64) -> u64 {
@@ -270,6 +273,12 @@ impl RaftNode {
         self.tables.read().clock_ms().max(logged_ms)
     }
 
+    /// The last offsets in this node's log.
+    fn last_wall_clocks(&self) -> Option<pb::WallClocks> {
+        let logged = self.unapplied_clock().and_then(|clock| clock.wall_clocks);
+        logged.or_else(|| self.tables.read().wall_clocks().cloned())
+    }
+
     /// Puts the guesses that would have made the outage longer into the first entry, as the offsets of
     /// their wall clocks.
     fn note_later_guesses(&mut self, guesses: &BTreeMap<NodeId, Reading>, origin_ms: i64) {
@@ -301,32 +310,29 @@ impl RaftNode {
     }
 
     /// The offsets for an entry of the clock. In the entry that ends an outage, a wall clock that has gained
-    /// puts the outage's length in doubt. So a leader that knows the length repeats the offsets of the entry before.
+    /// puts the outage's length in doubt. So a leader without such a doubt repeats the offsets of the entry before.
     fn wall_clocks_at(&self, now_ms: u64) -> Option<pb::WallClocks> {
         let tables = self.tables.read();
         let has_doubt = self.time.former_rows.as_ref().is_some_and(|it| it.await_entry(&tables));
-        if tables.ends_outage(now_ms) && !has_doubt {
-            let logged = self.unapplied_clock().and_then(|clock| clock.wall_clocks);
-            return logged.or_else(|| tables.wall_clocks().cloned());
-        }
+        let repeats = tables.ends_outage(now_ms) && !has_doubt;
         drop(tables);
-        Some(self.wall_clocks())
+        if repeats { self.last_wall_clocks() } else { Some(self.wall_clocks()) }
     }
 
     /// The latest offset of each member. That of a node which is down still counts.
     fn wall_clocks(&self) -> pb::WallClocks {
+        let last = self.last_wall_clocks().unwrap_or_default();
         let tables = self.tables.read();
         let of = |(id, _)| {
             let reported = match id == self.config.id {
                 true => self.time.own_offset_ms(),
                 false => self.time.offsets.get(&id).copied(),
             };
-            let offset_ms = reported.or_else(|| tables.wall_offset_ms(id))?;
+            let offset_ms = reported.or_else(|| offset_of(&last, id))?;
             Some(pb::WallClock { node: id.0, offset_ms })
         };
         let nodes: Vec<pb::WallClock> = tables.members().filter_map(of).collect();
-        let before = tables.wall_clocks().map_or(0, |clocks| clocks.agreed_ms);
-        let agreed_ms = agree(nodes.iter().map(|node| node.offset_ms).collect(), before);
+        let agreed_ms = agree(nodes.iter().map(|node| node.offset_ms).collect(), last.agreed_ms);
         let has_reported = |id| id == self.config.id || self.time.offsets.contains_key(&id);
         let is_complete = tables.members().all(|(id, _)| has_reported(id));
         pb::WallClocks { agreed_ms, nodes, is_complete }
