@@ -349,6 +349,9 @@ impl Call {
                     );
                 }
             }
+            // The BYE of a callee who has transferred the call does not end that call.
+            Notice::ByeAnswered
+                if self.callee == Some(index) && self.transfer == Transfer::Done => {}
             Notice::ByeAnswered => {
                 if let Some(hang_up) = &mut self.hang_up {
                     hang_up.confirmed = Some(now());
