@@ -17,9 +17,10 @@ use crate::contract::Input;
 use crate::media::Side;
 use crate::net::Flow;
 
-/// Remembers the connection by which a trunk's peer sent a request. Lost legs may use it.
+/// Remembers the connection by which a trunk's peer sent a request. Lost legs may use it. A connection of
+/// another node does not count, because this node would not learn of its end.
 pub(crate) fn peer_connected(cx: &mut Cx<'_>, flow: &Flow) {
-    if flow.conn.is_none() || !flow.transport.is_reliable() {
+    if flow.conn.is_none() || !flow.transport.is_reliable() || cx.env.node.is_sent_here {
         return;
     }
     if cx.env.routing.identify(flow).is_some_and(|trunk| !trunk.config.users) {
