@@ -160,6 +160,15 @@ impl fmt::Display for Transport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId(pub u64);
 
+impl ConnId {
+    /// Marks an id that stands for a flow of another node. The ids of this node have the bit clear.
+    pub const REMOTE: u64 = 1 << 60;
+
+    pub fn is_remote(self) -> bool {
+        self.0 & ConnId::REMOTE != 0
+    }
+}
+
 /// The path on which a message arrived, and on which its response goes back (RFC 3581, RFC 5626).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Flow {

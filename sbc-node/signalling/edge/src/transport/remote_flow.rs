@@ -4,8 +4,6 @@
 use sbc_cluster::NodeId;
 use sbc_core::net::ConnId;
 
-/// Marks a connection id as a flow of another node; this node's own have the bit clear.
-const REMOTE: u64 = 1 << 60;
 const NODE_BITS: u32 = 12;
 const NODE_AT: u32 = 48;
 /// Shard and number of a connection of this node, packed into 48 bits.
@@ -22,12 +20,12 @@ pub fn node_number(node: NodeId) -> u16 {
 /// The connection id that this node uses for a flow of another node.
 pub fn remote(node: NodeId, conn: Option<ConnId>) -> ConnId {
     let inner = conn.map_or(DATAGRAM, |conn| (conn.0 >> NODE_AT) << SHARD_AT | conn.0 & NUMBER);
-    ConnId(REMOTE | u64::from(node_number(node)) << NODE_AT | inner & DATAGRAM)
+    ConnId(ConnId::REMOTE | u64::from(node_number(node)) << NODE_AT | inner & DATAGRAM)
 }
 
 /// For a flow of another node: that node's number and its own id of the connection.
 pub fn split(conn: ConnId) -> Option<(u16, Option<ConnId>)> {
-    if conn.0 & REMOTE == 0 {
+    if !conn.is_remote() {
         return None;
     }
     let node = u16::try_from(conn.0 >> NODE_AT & ((1 << NODE_BITS) - 1)).ok()?;

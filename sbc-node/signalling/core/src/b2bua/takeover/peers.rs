@@ -15,12 +15,12 @@ use crate::b2bua::call::CallKey;
 use crate::b2bua::env::{Cx, PeerHost};
 use crate::contract::Input;
 use crate::media::Side;
-use crate::net::Flow;
+use crate::net::{ConnId, Flow};
 
 /// Remembers the connection by which a trunk's peer sent a request. Lost legs may use it. A connection of
 /// another node does not count, because this node would not learn of its end.
 pub(crate) fn peer_connected(cx: &mut Cx<'_>, flow: &Flow) {
-    if flow.conn.is_none() || !flow.transport.is_reliable() || cx.env.node.is_sent_here {
+    if flow.conn.is_none_or(ConnId::is_remote) || !flow.transport.is_reliable() {
         return;
     }
     if cx.env.routing.identify(flow).is_some_and(|trunk| !trunk.config.users) {

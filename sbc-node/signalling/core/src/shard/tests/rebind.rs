@@ -240,16 +240,20 @@ fn a_trunk_that_connects_again_gets_what_waited() {
     assert_eq!((bye, w.core.stats().legs_rebound), (1, 1));
 }
 
+/// A node's own request comes as [`Input::Here`] too, if no other node has its call.
 #[test]
-fn a_lost_leg_takes_no_connection_from_a_request_that_another_node_has_passed_on_earlier() {
+fn a_lost_leg_takes_the_connection_of_an_earlier_request_only_if_it_is_at_this_node() {
     let (record, call) = lost_phone();
-    let mut w = survivor(false);
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-    w.input(Input::Here { flow: by(1), data: wire_form(&bye).into() });
-    w.expect(Who::B, "481");
-    adopt(&mut w, &record, AdoptMode::Address);
-    w.ms(2_000);
-    assert_eq!(w.core.stats().legs_rebound, 0);
+    for (conn, rebound) in [(1, 1), (ConnId::REMOTE | 1, 0)] {
+        let mut w = survivor(false);
+        let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
+        let flow = Flow { conn: Some(ConnId(conn)), ..by(1) };
+        w.input(Input::Here { flow, data: wire_form(&bye).into() });
+        w.expect(Who::B, "481");
+        adopt(&mut w, &record, AdoptMode::Address);
+        w.ms(2_000);
+        assert_eq!(w.core.stats().legs_rebound, rebound);
+    }
 }
 
 /// The connection breaks, but the node lives. Requests of the other side fail, and the
