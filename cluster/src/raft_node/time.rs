@@ -26,7 +26,7 @@ use sbc_proto::cluster::v1::command::Op;
 
 use super::missed_time::FormerRows;
 use super::{RaftNode, Time};
-use crate::state::{GAP_MIN_MS, SAME_WITHIN_MS};
+use crate::state::{GAP_MIN_MS, SAME_WITHIN_MS, offset_of};
 use crate::time_of_day::Origins;
 use crate::types::NodeId;
 
@@ -103,16 +103,12 @@ fn first_origin(readings: &[Reading], least_ms: i64) -> i64 {
     origins(false).max().or(guessed).unwrap_or(least_ms + UNKNOWN_OUTAGE_MS).max(least_ms)
 }
 
-/// `None` for any other entry than one of the clock.
+/// The content of an entry of the clock; `None` for any other entry.
 fn clock_in(entry: &Entry) -> Option<pb::Clock> {
     let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
     let proposal = is_normal.then(|| pb::Proposal::decode(entry.data.clone()))?.ok()?;
     let Op::Clock(clock) = proposal.command?.op? else { return None };
     Some(clock)
-}
-
-fn offset_of(clocks: &pb::WallClocks, node: NodeId) -> Option<i64> {
-    clocks.nodes.iter().find(|clock| clock.node == node.0).map(|clock| clock.offset_ms)
 }
 
 /// The median. An even number has two values in the middle, and `before` then changes as little as it can.
@@ -261,7 +257,7 @@ impl RaftNode {
         self.move_clock();
     }
 
-    /// The last entry of the clock in this node's log, unless it is applied. A new leader commits it.
+    /// The last entry of the clock among those that this node has not applied yet. A new leader commits them.
     fn unapplied_clock(&self) -> Option<pb::Clock> {
         let log = self.raft.store();
         log.between(self.applied, log.last())?.rev().find_map(clock_in)

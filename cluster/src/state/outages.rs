@@ -73,6 +73,10 @@ fn is_gap(from_ms: u64, to_ms: u64) -> bool {
     from_ms != 0 && to_ms.saturating_sub(from_ms) > GAP_MIN_MS
 }
 
+pub(crate) fn offset_of(clocks: &pb::WallClocks, node: NodeId) -> Option<i64> {
+    clocks.nodes.iter().find(|clock| clock.node == node.0).map(|clock| clock.offset_ms)
+}
+
 fn is_same(a_ms: i64, b_ms: i64) -> bool {
     a_ms.abs_diff(b_ms) <= SAME_WITHIN_MS
 }

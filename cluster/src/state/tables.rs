@@ -280,8 +280,7 @@ impl Tables {
 
     /// A node's wall clock minus the cluster's clock, as the node has last reported it.
     pub(crate) fn wall_offset_ms(&self, id: NodeId) -> Option<i64> {
-        let mut nodes = self.wall_clocks()?.nodes.iter();
-        nodes.find(|clock| clock.node == id.0).map(|clock| clock.offset_ms)
+        super::offset_of(self.wall_clocks()?, id)
     }
 
     pub fn cluster_id(&self) -> &[u8] {

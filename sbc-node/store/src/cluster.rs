@@ -368,7 +368,7 @@ impl Store for ClusterStore {
                     record.map_or(Forwarding::Local(None), |record| self.adopt_first(record, mode))
                 }
                 DialogLocation::Maker(maker) => match self.subscription_of(data) {
-                    // The link may lose it, and a sender on a connection repeats nothing. A 481 ends its side too.
+                    // The link may lose this BYE, and its sender will not repeat it. So this node also answers 481.
                     None if flow.transport.is_reliable() && data.starts_with(b"BYE ") => {
                         self.pass_on(maker, flow, data);
                         Forwarding::Local(None)

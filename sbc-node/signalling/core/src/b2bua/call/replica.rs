@@ -12,7 +12,7 @@ pub(crate) struct Replica {
     pub(crate) seq_limits: Option<[u32; 2]>,
     /// Something that the digest does not cover has changed since.
     pub(crate) is_outdated: bool,
-    /// The last write has failed, was made without a majority, or is older than an outage that the call has not had.
+    /// The last write has failed, was made without a majority, or is from before an outage that spared the call.
     pub(crate) is_unconfirmed: bool,
     /// The last record does not say how far its times are from the cluster's clock.
     pub(crate) is_undated: bool,

@@ -27,14 +27,14 @@ const MEDIA_WITHIN: Duration = Duration::from_secs(5);
 pub(super) const PATIENCE_MS: u64 = 300_000;
 /// A shorter time without a majority is an ordinary election.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
-/// The cluster may count an outage from this time on. It counts from its last entry of the clock, up to 1 s before
-/// the fault, and the default lease lasts 1 s beyond the fault.
+/// After a longer time without a majority, the cluster may have counted an outage of 3 s. Its count begins up to
+/// 1 s before the fault, and with the default lease a node notices the fault 1 s after it.
 const CLUSTER_OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 impl CallTable {
     /// Must be called when the node has its majority back. The calls whose addresses were away since `lost_at`
-    /// have had an outage. The others are written again, because a next node would take a record from before an
-    /// outage of the cluster for that of a silent call.
+    /// have had an outage. The others are written again: a node that adopts a record from before an outage
+    /// treats its call as silent.
     pub(super) fn note_outage(&mut self, cx: &mut Cx<'_>, lost_at: Instant) {
         let lasted = cx.now.saturating_duration_since(lost_at);
         if lasted <= CLUSTER_OUTAGE_MIN {
