@@ -387,13 +387,11 @@ impl RaftNode {
         self.fence.note_moved(self.now, id, (from, to), &dialogs);
         // Moves before the first lease are not reported one by one: the first lease reports all
         // calls of this node together. But a carried call that leaves may be back by then, so its loss
-        // is reported now.
+        // is reported now. The process also has calls whose first write it has not seen applied.
         if !self.lease.is_resumed() {
-            if from == id && index > self.lease.carried_until() {
-                let dialogs = self.lease.drop_carried(dialogs);
-                if !dialogs.is_empty() {
-                    self.event(Event::DialogsLost { to, dialogs });
-                }
+            if from == id && (1..index).contains(&self.lease.carried_until()) {
+                self.lease.drop_carried(dialogs.clone());
+                self.event(Event::DialogsLost { to, dialogs });
             }
             return;
         }

@@ -319,7 +319,7 @@ fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_tha
 /// Such a call is this node's again at its first lease, but the process has its state from before.
 #[test]
 fn a_carried_call_that_another_node_has_had_meanwhile_is_reported_as_lost() {
-    let [old, moved, rewritten] = [1, 2, 3].map(|byte| DialogKey([byte; 16]));
+    let [old, moved, rewritten, unseen] = [1, 2, 3, 4].map(|byte| DialogKey([byte; 16]));
     let (own, other) = (NodeId(1), NodeId(3));
     let write = |key, index| {
         let put = Command::put_dialog(key, 0, &[], Bytes::from_static(b"call"));
@@ -337,16 +337,18 @@ fn a_carried_call_that_another_node_has_had_meanwhile_is_reported_as_lost() {
     };
     let log = recovered(Entry { index: 2, term: 1, data: write(old, 2), ..Entry::default() });
     let mut core = RaftNode::new(config(), log, LeaseCell::default(), Time::ZERO).expect("a core");
+    // A process that has just started has no calls to lose.
+    core.note_moved(3, own, other, vec![old]);
     core.lease.carries([old, moved, rewritten].into(), 5);
     core.note_moved(4, own, other, vec![old]);
-    core.note_moved(6, own, other, vec![moved]);
+    core.note_moved(6, own, other, vec![moved, unseen]);
     core.tables().write().apply(7, write(rewritten, 7)).expect("a write");
     core.report_rewritten(&[], core.seen_index());
     let lost = core.outputs.drain(..).filter_map(|output| match output {
         Output::Event(Event::DialogsLost { dialogs, .. }) => Some(dialogs),
         _ => None,
     });
-    assert_eq!(lost.collect::<Vec<_>>(), [[moved], [rewritten]]);
+    assert_eq!(lost.collect::<Vec<_>>(), [vec![moved, unseen], vec![rewritten]]);
 }
 
 #[test]
