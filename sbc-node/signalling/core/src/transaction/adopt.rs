@@ -44,6 +44,15 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Leaves out the first transmission of the failure that this INVITE gets next, if it came over UDP.
+    pub fn mute_failure(&mut self, id: ServerId) {
+        if self.awaits_final(id)
+            && let Some((_, server)) = self.servers.get(id.index)
+        {
+            server.is_muted = true;
+        }
+    }
+
     /// Stops repeating the failure of an INVITE that another node has accepted with this 2xx.
     pub fn forget_failure(&mut self, ok: &Message) {
         let index = self.matcher.server(ok).ok().and_then(|key| self.by_fingerprint.get(&key));

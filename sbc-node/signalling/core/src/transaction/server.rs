@@ -80,6 +80,8 @@ pub(super) struct Server<O> {
     /// Its sender may repeat the request by another connection, because the first one has ended or may end.
     expects_copies: bool,
     is_register: bool,
+    /// If the next response is a failure that timer G repeats, it is only stored.
+    pub(super) is_muted: bool,
 }
 
 impl<O> Server<O> {
@@ -478,6 +480,7 @@ impl<O: Copy> TransactionLayer<O> {
             cancelled: false,
             expects_copies: must_act_once(message),
             is_register: message.method() == Some(&Method::Register),
+            is_muted: false,
         };
         let id = if message.method() == Some(&Method::Invite) {
             let (state, actions) = InviteServer::start(timers);
@@ -529,6 +532,7 @@ impl<O: Copy> TransactionLayer<O> {
             cancelled: false,
             expects_copies: lost,
             is_register: false,
+            is_muted: false,
         };
         if is_invite {
             return Some(self.enter_server(now, server, actions));
@@ -702,9 +706,10 @@ impl<O: Copy> TransactionLayer<O> {
             Do::SendResponse => {
                 server.request = None;
                 server.response = std::mem::take(&mut context.response);
-                let dest = server.dest;
-                let response = server.response.clone();
-                self.send(dest, response, token);
+                if !(std::mem::take(&mut server.is_muted) && server.repeats_failure()) {
+                    let (dest, response) = (server.dest, server.response.clone());
+                    self.send(dest, response, token);
+                }
             }
             Do::SendAndForget => {
                 server.request = None;

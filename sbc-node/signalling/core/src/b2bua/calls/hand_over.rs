@@ -110,8 +110,8 @@ impl CallTable {
             GroupChange::Moved { calls } | GroupChange::Returned { calls } => {
                 end_transit(cx, group, GroupState::Absent);
                 self.resume(cx, group, calls);
-                self.end_left_behind(cx, group, calls);
                 let is_back = matches!(change, GroupChange::Returned { .. });
+                self.end_left_behind(cx, group, calls, is_back);
                 for (by, _) in self.unconfirmed_transfers(group) {
                     // A call that is still here at a return has been at no other node, or `Command::Forget`
                     // would have dropped it. So this node must release the transferor of a committed transfer.
@@ -165,8 +165,9 @@ impl CallTable {
         }
     }
 
-    /// Ends the calls of a group whose media now arrives at a node that has no record of them.
-    fn end_left_behind(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId]) {
+    /// Ends the calls of a group whose media has gone to a node that has no record of them. If the group
+    /// `is_back`, their callers get the refusal after [`FAILURES_AFTER`].
+    fn end_left_behind(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId], is_back: bool) {
         if !cx.env.config.calls.anchor_media {
             return;
         }
@@ -177,10 +178,17 @@ impl CallTable {
                 && legs(call).any(|leg| media_group(cx, leg) == group)
         });
         for key in keys {
-            match moved.binary_search(&key.id) {
-                Ok(_) => self.forget_call(cx, key.id),
-                Err(_) => _ = self.with(cx, key, end_without_record),
+            if moved.binary_search(&key.id).is_ok() {
+                self.forget_call(cx, key.id);
+                continue;
             }
+            if is_back && let Some(setup) = self.get(key).and_then(CallView::setup) {
+                cx.env.txn.mute_failure(setup.server);
+            }
+            self.with(cx, key, end_without_record);
+        }
+        if is_back {
+            cx.env.txn.repeat_failures(cx.now, FAILURES_AFTER);
         }
     }
 

@@ -225,6 +225,31 @@ fn the_failure_of_an_invite_that_another_node_has_answered_is_not_repeated() {
 }
 
 #[test]
+fn a_call_that_a_returned_address_has_left_behind_is_refused_unless_another_node_has_answered_it() {
+    for is_answered in [false, true] {
+        let (mut record, call) = super::lost_call();
+        record.answered_ms = 1_000_000;
+        let mut w = Settings { seed: 2, groups: [FLOATING; 2], ..Settings::new() }.begin();
+        w.a_invites(&sdp(SDP_A));
+        w.expect(Who::B, "INVITE");
+        group_is(&mut w, GroupChange::Lost);
+        group_is(&mut w, GroupChange::Returned { calls: Arc::from([]) });
+        group_is(&mut w, GroupChange::Held);
+        w.nothing(Who::A);
+        if is_answered {
+            w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+            w.expect(Who::A, "200");
+            a_acks(&mut w, &call.ok);
+            w.ms(5_000);
+            w.nothing(Who::A);
+        } else {
+            w.ms(50);
+            w.expect(Who::A, "503");
+        }
+    }
+}
+
+#[test]
 fn a_final_response_without_an_ack_is_repeated_when_its_address_is_back() {
     for (status, rest, after_ms) in [(200, hold_answer(), 0), (488, String::new(), 50)] {
         let (mut w, call) = call_in_cluster();
