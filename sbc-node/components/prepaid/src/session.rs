@@ -51,6 +51,9 @@ pub(crate) struct Session {
     /// No further time is reported yet, because the call may have ended at this time, on its former node.
     #[serde(skip)]
     pub(crate) unheard_since_ms: Option<u64>,
+    /// No further time is reported yet, because the call may still get an end that lies in the past.
+    #[serde(skip)]
+    pub(crate) is_end_pending: bool,
     /// The clock of these times minus the cluster's clock. Rows of earlier releases lack it.
     pub(crate) clock_offset_ms: Option<i64>,
     server: Option<String>,
@@ -270,7 +273,11 @@ impl Session {
     /// The part of the talk time that may be reported while the call goes on. An unheard call may have ended
     /// some seconds before `unheard_since_ms`, if an election has delayed its takeover.
     fn heard_ms(&self, now_ms: u64) -> u64 {
-        if self.unheard_since_ms.is_some() { 0 } else { self.talked_ms(now_ms) }
+        if self.holds_reports() { 0 } else { self.talked_ms(now_ms) }
+    }
+
+    pub(crate) fn holds_reports(&self) -> bool {
+        self.unheard_since_ms.is_some() || self.is_end_pending
     }
 
     /// The time that a call which has ended costs in all.

@@ -13,6 +13,9 @@ use crate::session::Session;
 
 /// The pause after a request has failed on every route.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
+/// The longest time that a pending end holds the reports back, since a peer can prolong a transfer. It exceeds the
+/// longest `accept-time`.
+const END_PENDING_MAX: Duration = Duration::from_secs(65);
 
 pub(super) struct Entry {
     pub(super) session: Session,
@@ -33,6 +36,8 @@ pub(super) struct Entry {
     pub(super) has_row: bool,
     /// The time at which this node stops trying the last report.
     pub(super) gives_up_at: Option<Instant>,
+    /// Set while the end of the call is pending: the time at which the reports go on anyway.
+    pub(super) end_pending_until: Option<Instant>,
     /// The clock of the session's times.
     clock: WallClock,
 }
@@ -75,6 +80,7 @@ impl Entry {
             is_claimed: false,
             has_row: false,
             gives_up_at: None,
+            end_pending_until: None,
             clock,
         }
     }
@@ -120,6 +126,9 @@ impl Entry {
         let report = call.report(now);
         session.call = call.id.0;
         session.unheard_since_ms = report.unheard_since_ms;
+        let until = self.end_pending_until.unwrap_or(now.at + END_PENDING_MAX);
+        self.end_pending_until = report.is_end_pending.then_some(until);
+        session.is_end_pending = report.is_end_pending && now.at < until;
         // An end that breaks the silence counts only once it is sure.
         if report.end.is_none() || report.silent_since_ms.is_some() {
             session.note_silence(report.silent_since_ms, now.unix_ms);

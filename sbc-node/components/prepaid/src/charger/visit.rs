@@ -181,7 +181,8 @@ impl Charger {
         let retry_at = if may_open { self.open_request(key, &mut entry) } else { None };
         let credit_at = if is_here { self.follow_credit(&mut entry) } else { None };
         self.write(key, Some(&entry.session));
-        let times = [look_at, slow_at, retry_at, credit_at, entry.gives_up_at];
+        let pending_until = entry.end_pending_until.filter(|at| self.now.at < *at);
+        let times = [look_at, slow_at, retry_at, credit_at, entry.gives_up_at, pending_until];
         self.set_timer(key, times.into_iter().flatten().min());
         Some(entry)
     }
@@ -267,7 +268,7 @@ impl Charger {
             let wait =
                 if is_late { config.peers.timeout } else { margin.min(config.peers.timeout) };
             entry.waits_until.get_or_insert(self.now.at + wait);
-        } else if session.unheard_since_ms.is_none() {
+        } else if !session.holds_reports() {
             entry.is_behind = false;
         }
         let waits_until = entry.waits_until.filter(|_| !session.continues(config));

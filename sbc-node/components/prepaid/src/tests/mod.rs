@@ -428,6 +428,34 @@ fn the_time_after_a_takeover_is_reported_only_once_the_call_has_had_media() {
 }
 
 #[test]
+fn the_time_of_a_pending_end_is_reported_only_if_the_call_goes_on() {
+    let pending = || {
+        let mut b = Bench::new();
+        b.begin_elsewhere(7);
+        let up = b.answered(["a7", "b7"]);
+        b.report(7, &up);
+        b.wait(50_000);
+        let transferred = b.transferred(&up);
+        b.report(7, &ChargedCall { is_end_pending: true, ..up.clone() });
+        b.wait(20_000);
+        assert_eq!((b.sent(), &b.for_core[..]), (vec![], &[][..]));
+        (b, up, transferred)
+    };
+    let (mut b, _, transferred) = pending();
+    b.report(7, &transferred);
+    b.wait(2_000);
+    assert_eq!(b.sent(), [(Termination, 50)]);
+
+    let (mut b, up, _) = pending();
+    b.report(7, &up);
+    assert_eq!((b.sent(), &b.for_core[..]), (vec![(Update, 70)], &[][..]));
+
+    let (mut b, ..) = pending();
+    b.wait(46_000);
+    assert_eq!((b.sent(), &b.for_core[..]), (vec![(Update, 115)], &[][..]));
+}
+
+#[test]
 fn an_unheard_call_costs_only_the_time_until_its_takeover_if_its_node_fails_after_the_end() {
     let nothing: fn(&mut Bench) = |_| ();
     let cut: fn(&mut Bench) = |b| {

@@ -38,6 +38,8 @@ pub struct ChargedCall {
     pub silent_since_ms: Option<u64>,
     /// The last time at which the former node served the call. `None` once the call counts as still up.
     pub unheard_since_ms: Option<u64>,
+    /// The call waits for a transfer or for DTMF, and its CDR may then end at the start of that wait.
+    pub is_end_pending: bool,
     /// The trunk of leg B, once the call is up.
     pub outgoing_trunk: Option<Arc<str>>,
     /// It has the IOI of the callee's network once that has responded.

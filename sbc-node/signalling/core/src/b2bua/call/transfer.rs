@@ -25,6 +25,8 @@ pub(crate) struct Transfer {
     /// The CSeq of the REFER, which identifies the subscription.
     pub(crate) seq: u32,
     pub(crate) target: TransferTarget,
+    /// The call to the target bills already. If it gets the transferee, this call bills only until that answer.
+    pub(crate) has_target_answered: bool,
     /// The request for the target's leg and its shard, until no INVITE is open on the transferee's leg.
     pub(crate) claim: Option<(u32, Box<Claim>)>,
     /// The status in our last NOTIFY to the transferor.
@@ -143,6 +145,10 @@ pub(crate) enum Step {
         by: CallKey,
         status: u16,
     },
+    /// An agent has answered, and has yet to accept the caller by a key.
+    Asked {
+        by: CallKey,
+    },
     Answered {
         by: CallKey,
         call: CallKey,
@@ -232,6 +238,7 @@ impl Transfer {
             by,
             seq,
             target: TransferTarget::None,
+            has_target_answered: false,
             claim: None,
             notified: 0,
             is_silent,

@@ -191,6 +191,13 @@ impl CallTable {
             Step::Failed { by, status } => {
                 self.with(cx, by, |call, cx| call.transfer_failed(cx, status));
             }
+            Step::Asked { by } => {
+                self.with(cx, by, |call, _| {
+                    if let Some(transfer) = call.phase.transfer_mut() {
+                        transfer.has_target_answered = true;
+                    }
+                });
+            }
             Step::Answered { by, call } if by == call => self.phone_answered(cx, call),
             Step::Answered { by, call } => {
                 let waits = self.with(cx, by, |by, _| {

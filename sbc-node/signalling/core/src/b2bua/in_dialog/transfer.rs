@@ -65,6 +65,7 @@ impl Transfer {
         let is_ours = self.target == TransferTarget::Called(target);
         if is_ours {
             self.target = TransferTarget::Answered(Taker::Target(target));
+            self.has_target_answered = true;
         }
         is_ours
     }

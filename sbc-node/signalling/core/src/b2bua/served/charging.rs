@@ -5,6 +5,10 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::view::{CallView, Progress};
 use crate::contract::{CallEnd, ChargedCall, EndCause, EndedBy, WallClock, WatchReport};
 
+fn is_end_pending(call: CallView<'_>) -> bool {
+    call.media.holds_bye() || call.phase.transfer().is_some_and(|it| it.has_target_answered)
+}
+
 /// Runs after every event.
 pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let is_ending = call.progress() == Progress::Ending;
@@ -23,6 +27,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
         answered: call.facts.answered_ms().zip(tags),
         silent_since_ms: call.facts.billing().silent_since_ms,
         unheard_since_ms: call.facts.unheard_since_ms(),
+        is_end_pending: !is_ending && is_end_pending(call),
         outgoing_trunk: b.map(|b| b.trunk.name().clone()),
         vector: call.facts.billing().vector.clone(),
         end: is_ending.then(|| CallEnd {

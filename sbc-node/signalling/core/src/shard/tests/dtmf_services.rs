@@ -6,6 +6,7 @@ use media_types::{DtmfForm, DtmfUse};
 
 use super::audio::*;
 use super::basic::*;
+use super::prepaid::{pending_ends, readopt};
 use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Obstacle, Prompt};
@@ -233,6 +234,14 @@ fn a_bye_waits_until_the_relay_has_written_the_digits_before_it() {
         assert_eq!(Some(w.cdrs[0].ended_ms), w.cdrs[0].answered_ms, "the wait is not billed");
         w.assert_clean();
     }
+}
+
+#[test]
+fn the_end_of_a_call_is_pending_for_its_charging_while_its_bye_waits() {
+    let (mut w, call) = up(DtmfMode::Rfc4733, DtmfMode::Info);
+    let id = readopt(&mut w, call.ok.call_id().unwrap());
+    b_dials_and_hangs_up(&mut w, &call, "12345");
+    assert_eq!(pending_ends(&mut w, id), [true]);
 }
 
 #[test]

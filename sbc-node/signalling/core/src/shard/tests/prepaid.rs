@@ -8,7 +8,8 @@ use super::world::*;
 use crate::call_id::CallId;
 use crate::consult::{Charge, Payer, Question, Reply};
 use crate::contract::{
-    CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, WallClock, WatchReport,
+    AdoptMode, CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, WallClock,
+    WatchReport,
 };
 use crate::routing::{Assignment, Field, Redirects, Transfers, Translation};
 use crate::user_id::UserId;
@@ -36,6 +37,22 @@ pub(super) fn reported(w: &mut World) -> Vec<(CallId, ChargedCall)> {
         _ => None,
     };
     w.watched.drain(..).filter_map(charged).collect()
+}
+
+/// Takes the reports, and returns for each one of this call whether its end was pending.
+pub(super) fn pending_ends(w: &mut World, call: CallId) -> Vec<bool> {
+    let of_call = reported(w).into_iter().filter(|(id, _)| *id == call);
+    of_call.map(|(_, report)| report.is_end_pending).collect()
+}
+
+/// Lets the node take its own call over, so that the charger gets its reports.
+pub(super) fn readopt(w: &mut World, call_id: &str) -> CallId {
+    let record = w.records.iter().rfind(|it| *it.a.dialog.call_id == *call_id).unwrap().clone();
+    let id = record.id;
+    w.input(Input::Command(Command::Forget(id)));
+    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    w.watched.clear();
+    id
 }
 
 #[test]
@@ -125,6 +142,23 @@ fn a_transferor_pays_for_its_target_and_the_leg_that_it_has_called_is_still_foun
     let CallEnd { is_transferred, may_go_on, .. } = last[&first.id].end.unwrap();
     assert!(is_transferred && !may_go_on);
     assert_eq!(&*last[&second.id].answered.as_ref().unwrap().1[0], invite.from_tag());
+}
+
+#[test]
+fn the_end_of_a_call_is_pending_while_its_transfer_waits_for_an_open_offer() {
+    let mut w = prepaid_caller();
+    w.a_invites(&sdp(SDP_A));
+    let first = credit(&mut w, Ok(()));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
+    let ok = w.a_confirms();
+    w.a_sends(&ok, "REFER", 102, "Refer-To: <sip:+4940999@10.0.0.9>\n");
+    credit(&mut w, Ok(()));
+    let target = w.expect(Who::B, "INVITE");
+    w.b_sends(&invite, "b", "INVITE", 1, &format!("{}a=sendonly\n", sdp(SDP_B)));
+    assert!(!pending_ends(&mut w, first.id).contains(&true));
+    w.answer(Who::B, &target, 200, "target", &sdp(SDP_B));
+    assert_eq!(pending_ends(&mut w, first.id), [true], "{}", w.ladder);
 }
 
 #[test]

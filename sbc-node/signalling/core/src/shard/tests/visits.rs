@@ -7,6 +7,7 @@ use sbc_queues::AgentState;
 use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
+use super::prepaid::{pending_ends, readopt};
 use super::world::*;
 use crate::contract::{Input, MediaReport};
 use crate::media::{Digit, MediaId, Side};
@@ -388,6 +389,21 @@ fn a_mailbox_gets_no_caller() {
         assert_eq!(c.visit(&caller).0, QueueOutcome::Abandoned);
         c.assert_empty();
     }
+}
+
+#[test]
+fn the_end_of_a_wait_is_pending_for_its_charging_while_an_agent_is_asked() {
+    let mut c = asking(MOBILE);
+    let caller = c.caller("600");
+    let mut mailbox = is_asked(&mut c, &caller);
+    mailbox.sends(&mut c, "BYE", "");
+    let wait = readopt(&mut c.h.w, &caller);
+    c.wait_s(6);
+    c.h.w.watched.clear();
+    is_asked(&mut c, &caller);
+    assert_eq!(pending_ends(&mut c.h.w, wait), [true]);
+    presses(&mut c, '2');
+    assert_eq!(pending_ends(&mut c.h.w, wait), [false]);
 }
 
 #[test]
