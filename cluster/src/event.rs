@@ -52,7 +52,7 @@ pub enum Event {
     Died(NodeId),
     /// Raft voters or learners changed.
     MembersChanged,
-    /// A snapshot replaced the tables, or events were missed. Read the tables again.
+    /// A snapshot or a log that was opened again replaced the tables, or events were missed. Read the tables again.
     Reloaded,
     /// This node must move its calls away: write what is not written yet, drop the floating
     /// addresses, then write [`Command::hand_over`](crate::Command::hand_over) with `drain`, which

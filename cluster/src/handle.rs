@@ -375,7 +375,7 @@ pub struct Status {
     pub counters: Counters,
     pub peers: Vec<PeerStatus>,
     pub nodes: Vec<(NodeId, Node)>,
-    /// Equal on nodes whose `core.applied` is equal.
+    /// Equal on nodes whose `core.applied` is equal, except while one catches up after a failure of its disk.
     pub digest: u128,
 }
 

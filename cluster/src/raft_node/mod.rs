@@ -258,6 +258,8 @@ pub(crate) struct RaftNode {
     config: RaftNodeConfig,
     raft: RawNode<MirrorLog>,
     tables: Arc<RwLock<Tables>>,
+    /// The tables that the readers keep until [`RaftNode::share_tables`].
+    former_tables: Option<Arc<RwLock<Tables>>>,
     conf: ConfState,
     /// The witnesses in the tables.
     witnesses: BTreeSet<NodeId>,
@@ -386,6 +388,7 @@ impl RaftNode {
             term: raft.raft.term,
             raft,
             tables: Arc::new(RwLock::new(tables)),
+            former_tables: None,
             conf,
             witnesses: BTreeSet::new(),
             witness_pause: None,
@@ -423,25 +426,29 @@ impl RaftNode {
         Ok(core)
     }
 
-    /// Continues from the tables of a core whose disk had failed, in the same process. Readers keep
-    /// their reference to the tables, and calls that the process still carries are not handed to it
-    /// again.
+    /// Continues from a core whose disk had failed, in the same process. Readers keep their reference
+    /// to the tables, and calls that the process still carries are not handed to it again.
     pub(crate) fn continue_from(&mut self, former: &RaftNode) {
-        let (id, shared) = (self.config.id, former.tables());
-        {
-            let mut before = shared.write();
-            let carried = before.dialogs_of(id).map(|(key, _)| *key).collect();
-            self.lease.carries(carried, former.seen_index());
-            let mut own = self.tables.write();
-            std::mem::swap(&mut *before, &mut *own);
-        }
+        let shared = former.tables();
+        let carried = shared.read().dialogs_of(self.config.id).map(|(key, _)| *key).collect();
+        self.lease.carries(carried, former.seen_index());
+        self.former_tables = Some(shared);
+        self.share_tables();
+    }
+
+    /// Gives the readers this core's tables, once these have all that the former core had applied. The
+    /// disk may lack its last entries, and readers would take their rows for deleted.
+    fn share_tables(&mut self) {
+        let has_caught_up = self.applied >= self.lease.carried_until();
+        let Some(shared) = self.former_tables.take_if(|_| has_caught_up) else { return };
+        std::mem::swap(&mut *shared.write(), &mut *self.tables.write());
         self.tables = shared;
         self.event(Event::Reloaded);
     }
 
     /// The tables, for readers on other threads. Only the core writes them.
     pub(crate) fn tables(&self) -> Arc<RwLock<Tables>> {
-        Arc::clone(&self.tables)
+        Arc::clone(self.former_tables.as_ref().unwrap_or(&self.tables))
     }
 
     pub(crate) fn handle(&mut self, now: Time, input: Input) -> Result<(), RaftNodeError> {
@@ -662,7 +669,9 @@ impl RaftNode {
     /// Nodes that were removed from the nodes table but still count in majorities. They must keep
     /// running until they no longer count, or the others may never have a majority again.
     pub(crate) fn leaving(&self) -> BTreeSet<NodeId> {
-        let tables = self.tables.read();
+        // The channel compares the result with the tables of the readers.
+        let tables = self.tables();
+        let tables = tables.read();
         if tables.members().next().is_none() {
             return BTreeSet::new();
         }

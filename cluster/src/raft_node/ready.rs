@@ -99,6 +99,7 @@ impl RaftNode {
             *shared = *tables;
             owned
         };
+        self.share_tables();
         if self.lease.is_resumed() {
             self.report_lost(&owned);
         }
@@ -291,6 +292,7 @@ impl RaftNode {
                 }
             }
         }
+        self.share_tables();
         // Report calls that moved to other nodes before granting a lease that waited for these
         // entries.
         for applied in results {
@@ -387,9 +389,11 @@ impl RaftNode {
         self.fence.note_moved(self.now, id, (from, to), &dialogs);
         // Moves before the first lease are not reported one by one: the first lease reports all
         // calls of this node together. But a carried call that leaves may be back by then, so its loss
-        // is reported now. The process also has calls whose first write it has not seen applied.
+        // is reported now. That holds for every call that leaves, because the process may have one whose
+        // first write it has not seen applied.
         if !self.lease.is_resumed() {
-            if from == id && (1..index).contains(&self.lease.carried_until()) {
+            let is_new_process = self.lease.carried_until() == 0;
+            if from == id && !is_new_process && index > self.lease.carried_until() {
                 self.lease.drop_carried(dialogs.clone());
                 self.event(Event::DialogsLost { to, dialogs });
             }

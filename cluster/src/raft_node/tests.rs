@@ -316,33 +316,79 @@ fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_tha
     assert_eq!(lost.collect::<Vec<_>>(), [(NodeId(3), vec![call])]);
 }
 
+/// The data of an entry by which node 1 writes a call.
+fn write_of_call(key: DialogKey, index: u64) -> Bytes {
+    let put = Command::put_dialog(key, 0, &[], Bytes::from_static(b"call"));
+    let (version, command) = (FORMAT_VERSION, Some(put.0));
+    let proposal = pb::Proposal {
+        version,
+        node: 1,
+        boot: 1,
+        seq: index,
+        epoch: 1,
+        command,
+        ..Default::default()
+    };
+    Bytes::from(proposal.encode_to_vec())
+}
+
+#[test]
+fn readers_keep_a_row_that_a_failed_disk_has_not_stored_as_committed() {
+    let call = DialogKey([1; 16]);
+    let start = |boot, commit| {
+        let entry = Entry { index: 2, term: 1, data: write_of_call(call, 2), ..Entry::default() };
+        let mut log = recovered(entry);
+        log.hard_state.commit = commit;
+        let config = RaftNodeConfig { boot, ..config() };
+        RaftNode::new(config, log, LeaseCell::default(), Time::ZERO).expect("a core")
+    };
+    let (former, mut core) = (start(2, 2), start(3, 1));
+    let shared = former.tables();
+    core.continue_from(&former);
+    let (mut now, mut writes) = (Time::ZERO, Vec::new());
+    for _ in 0..100 {
+        assert!(shared.read().dialog(&call).is_some());
+        now += TICK;
+        core.handle(now, Input::Tick).expect("tick");
+        for number in writes.drain(..) {
+            core.handle(now, Input::Persisted(number)).expect("persisted");
+        }
+        writes = talk(&mut core, now);
+    }
+    assert!(Arc::ptr_eq(&shared, &core.tables));
+}
+
+#[test]
+fn a_member_whose_removal_a_failed_disk_has_not_stored_as_committed_still_counts_as_leaving() {
+    let start = |tables: Option<Tables>| {
+        let mut log = recovered(Entry { index: 2, term: 1, ..Entry::default() });
+        if let Some(tables) = tables {
+            (log.tables, log.hard_state.commit) = (tables, 2);
+        }
+        RaftNode::new(config(), log, LeaseCell::default(), Time::ZERO).expect("a core")
+    };
+    let row =
+        |id| (NodeId(id), Node::founder(format!("n{id}"), format!("n{id}:1"), FORMAT_VERSION));
+    let former = start(Some(Tables::genesis(b"0123456789abcdef", &[row(1), row(2)])));
+    let mut core = start(None);
+    core.continue_from(&former);
+    assert_eq!(core.leaving(), [NodeId(3)].into());
+}
+
 /// Such a call is this node's again at its first lease, but the process has its state from before.
 #[test]
 fn a_carried_call_that_another_node_has_had_meanwhile_is_reported_as_lost() {
     let [old, moved, rewritten, unseen] = [1, 2, 3, 4].map(|byte| DialogKey([byte; 16]));
     let (own, other) = (NodeId(1), NodeId(3));
-    let write = |key, index| {
-        let put = Command::put_dialog(key, 0, &[], Bytes::from_static(b"call"));
-        let (version, command) = (FORMAT_VERSION, Some(put.0));
-        let proposal = pb::Proposal {
-            version,
-            node: 1,
-            boot: 1,
-            seq: index,
-            epoch: 1,
-            command,
-            ..Default::default()
-        };
-        Bytes::from(proposal.encode_to_vec())
-    };
-    let log = recovered(Entry { index: 2, term: 1, data: write(old, 2), ..Entry::default() });
+    let log =
+        recovered(Entry { index: 2, term: 1, data: write_of_call(old, 2), ..Entry::default() });
     let mut core = RaftNode::new(config(), log, LeaseCell::default(), Time::ZERO).expect("a core");
     // A process that has just started has no calls to lose.
     core.note_moved(3, own, other, vec![old]);
     core.lease.carries([old, moved, rewritten].into(), 5);
     core.note_moved(4, own, other, vec![old]);
     core.note_moved(6, own, other, vec![moved, unseen]);
-    core.tables().write().apply(7, write(rewritten, 7)).expect("a write");
+    core.tables().write().apply(7, write_of_call(rewritten, 7)).expect("a write");
     core.report_rewritten(&[], core.seen_index());
     let lost = core.outputs.drain(..).filter_map(|output| match output {
         Output::Event(Event::DialogsLost { dialogs, .. }) => Some(dialogs),
