@@ -49,6 +49,10 @@ impl Standing {
         Standing { is_busy, ..Standing::default() }
     }
 
+    pub(crate) fn inherit_misses(&mut self, former: &Standing) {
+        *self = Standing { is_busy: self.is_busy, ..former.clone() };
+    }
+
     pub(crate) fn is_plain(&self) -> bool {
         *self == Standing::default()
     }

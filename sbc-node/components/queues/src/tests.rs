@@ -12,7 +12,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use sbc_queue_types::{
     AgentChange, AgentReport, CallRef, CallReport, CallState, CallbackKey, CallbackResult,
-    CallerWish, Part, Queue, QueueOrder, QueueOutcome, QueuePlan, QueueSign, WaitingCaller,
+    CallerWish, Miss, Part, Queue, QueueOrder, QueueOutcome, QueuePlan, QueueSign, WaitingCaller,
 };
 use sbc_table::{Memory, RowNews, Terms, Write};
 
@@ -435,4 +435,23 @@ fn the_agent_of_a_transferor_waits_for_the_successor_and_not_for_the_next_caller
     two.succeeds(0);
     two.pass_s(1);
     assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
+}
+
+#[test]
+fn an_agent_that_has_refused_a_transferor_gets_its_successor_only_if_that_has_another_number() {
+    for (caller, offers) in [("1", vec![]), ("7", vec![(3, "a")])] {
+        let mut two = Two::new(&["a"], 5);
+        two.waits(0, 1, 0);
+        two.pass_s(0);
+        let Some((1, QueueOrder::Call { serial, .. })) = two.orders.pop() else { panic!() };
+        let refused =
+            WaitingCaller { failed: Some((serial, Miss::Refused)), ..two.arrival(0, None) };
+        two.report(0, 1, CallReport::State(refused.into()));
+        two.pass_s(1);
+        let succeeds = Some(CallRef(1));
+        let successor = WaitingCaller { succeeds, caller: caller.into(), ..two.arrival(0, None) };
+        two.report(1, 3, CallReport::State(successor.into()));
+        two.pass_s(5);
+        assert_eq!(two.offers(), offers);
+    }
 }

@@ -25,6 +25,10 @@ impl Dispatcher {
         if let Some(former) = row.succeeds.and_then(|former| self.table.caller(former)) {
             row.since_ms = former.since_ms;
             row.priority = row.priority.max(former.priority);
+            // A PBX may consult with the caller's number, and the agents then see the same caller again.
+            if former.caller == row.caller {
+                row.standing.inherit_misses(&former.standing);
+            }
         }
     }
 
