@@ -227,7 +227,8 @@ impl World {
     /// drains that are over.
     pub(crate) fn look_after_nodes(&mut self) {
         for node in 0..self.nodes.len() {
-            if self.running(node).is_some_and(|it| it.may_exit() || it.has_failed_to_start()) {
+            let running = self.nodes[node].process_mut().filter(|it| !it.is_stalled);
+            if running.is_some_and(|it| it.follow_termination() || it.has_failed_to_start()) {
                 tell(None, format!("=== n{} exits", node + 1));
                 self.nodes[node].exit();
                 self.send_frames(node);

@@ -88,6 +88,8 @@ pub(crate) struct Process {
     started_at: Duration,
     /// The task that SIGTERM has started.
     moving_away: Option<JoinHandle<bool>>,
+    /// The stop of the prepaid calls, which begins once the shards are empty.
+    last_reports: Option<JoinHandle<()>>,
     is_syncing: bool,
     /// Whether the last round may have left work.
     is_busy: bool,
@@ -191,6 +193,7 @@ impl Process {
             runtime,
             started_at: now(),
             moving_away: None,
+            last_reports: None,
             is_syncing: false,
             is_busy: false,
             tasks_at: now(),
@@ -382,10 +385,17 @@ impl Process {
         self.moving_away.is_some()
     }
 
-    /// Whether the process has done what it does after SIGTERM. If it could not move its calls, a real
-    /// one would hang up. This one is killed instead, so that the calls must survive.
-    pub(crate) fn may_exit(&self) -> bool {
-        let has_tried = self.moving_away.as_ref().is_some_and(JoinHandle::is_finished);
-        has_tried && (self.shards.call_count() == 0 || self.state() != NodeState::Drained)
+    /// Goes on with what the process does after SIGTERM, and returns whether it may exit. If it could not move
+    /// its calls, a real one would hang up. This one is killed instead, so that the calls must survive.
+    pub(crate) fn follow_termination(&mut self) -> bool {
+        if !self.moving_away.as_ref().is_some_and(JoinHandle::is_finished) {
+            return false;
+        }
+        if self.shards.call_count() > 0 {
+            return self.state() != NodeState::Drained;
+        }
+        let Some(prepaid) = self.prepaid.clone() else { return true };
+        let report = || self.runtime.spawn(async move { prepaid.report_last_calls().await });
+        self.last_reports.get_or_insert_with(report).is_finished()
     }
 }

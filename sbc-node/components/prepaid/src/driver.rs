@@ -100,6 +100,17 @@ impl Prepaid {
         self.inbox.is_empty() && charger.has_reported_all()
     }
 
+    /// Reports the calls that no other node will carry on. Must be called after the shards have ended.
+    pub async fn report_last_calls(&self) {
+        self.inbox.push(Input::Stop);
+        let reported = async {
+            while !self.has_reported_all() {
+                sleep(TURN).await;
+            }
+        };
+        _ = timeout(STOP_WITHIN, reported).await;
+    }
+
     /// Whether no node has a session.
     pub fn is_idle(&self) -> bool {
         self.charger.lock().is_idle()
@@ -282,15 +293,8 @@ impl Component for Prepaid {
         problems.iter().map(|why| Alarm::new(AlarmKind::Billing, "prepaid", why)).collect()
     }
 
-    /// Reports the calls that no other node will carry on.
     fn stop(&self, runtime: &Runtime) {
-        self.inbox.push(Input::Stop);
-        let reported = async {
-            while !self.has_reported_all() {
-                sleep(TURN).await;
-            }
-        };
-        runtime.block_on(async { _ = timeout(STOP_WITHIN, reported).await });
+        runtime.block_on(self.report_last_calls());
     }
 }
 
