@@ -261,6 +261,10 @@ impl Charger {
     fn follow_credit(&mut self, entry: &mut Entry) -> Option<Instant> {
         let config = self.config.as_ref()?;
         let now_ms = self.now.unix_ms;
+        // A renewal that has failed is not tried again while the reports are held.
+        if entry.session.holds_reports() && !entry.session.is_open() {
+            entry.fall_behind();
+        }
         let session = &mut entry.session;
         if let Some(margin) = session.renewal_margin(now_ms) {
             // A renewal that could not begin in time still gets its chance.

@@ -46,6 +46,23 @@ fn a_slow_answer_is_taken_and_nothing_is_repeated() {
 }
 
 #[test]
+fn a_renewal_that_fails_while_the_end_is_pending_gets_its_time_afterwards() {
+    let mut b = Bench::new();
+    let up = b.begin(7);
+    let grant = b.answer.take().unwrap();
+    b.wait(56_000);
+    b.report(7, &ChargedCall { is_end_pending: true, ..up.clone() });
+    b.end_request(Err(Failure::NotTaken(String::new())));
+    b.wait(10_000);
+    b.report(7, &up);
+    b.wait(1_000);
+    b.end_request(Ok(grant));
+    b.wait(10_000);
+    assert_eq!(b.sent(), [(Initial, 0), (Update, 55), (Update, 67)]);
+    assert!(!b.is_cut());
+}
+
+#[test]
 fn credit_that_is_granted_too_late_or_perhaps_is_given_back() {
     let grant = Bench::new().answer.unwrap();
     for late in [Ok(grant.clone()), Err(Failure::Lost(String::new()))] {

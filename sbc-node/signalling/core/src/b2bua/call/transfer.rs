@@ -146,7 +146,7 @@ pub(crate) enum Step {
         status: u16,
     },
     /// An agent has answered, and has yet to accept the caller by a key.
-    Asked {
+    AgentAnswered {
         by: CallKey,
     },
     Answered {

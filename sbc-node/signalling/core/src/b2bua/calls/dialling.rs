@@ -203,7 +203,9 @@ pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Box<Leg>, answered: 
     let question = acceptance::question_for(cx, call.view(), &b);
     let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
     if let Some(question) = question {
-        cx.env.transfers.extend(setup.referred.as_ref().map(|it| Step::Asked { by: it.by }));
+        cx.env
+            .transfers
+            .extend(setup.referred.as_ref().map(|it| Step::AgentAnswered { by: it.by }));
         call.facts.answered(cx.unix_ms());
         setup.hold(b, answered, Awaited::Acceptance(question.key));
         call.ask_to_accept(cx, question);

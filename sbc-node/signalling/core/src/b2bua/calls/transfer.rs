@@ -191,7 +191,7 @@ impl CallTable {
             Step::Failed { by, status } => {
                 self.with(cx, by, |call, cx| call.transfer_failed(cx, status));
             }
-            Step::Asked { by } => {
+            Step::AgentAnswered { by } => {
                 self.with(cx, by, |call, _| {
                     if let Some(transfer) = call.phase.transfer_mut() {
                         transfer.has_target_answered = true;
