@@ -28,6 +28,10 @@ impl<O: Copy> TransactionLayer<O> {
     /// Carries on the server transaction of another node: repeated requests are absorbed and
     /// a CANCEL finds it. `None` if the table is full or the transaction already exists here.
     pub fn adopt_server(&mut self, now: Instant, from: AdoptedServer) -> Option<ServerId> {
+        // The sender has not seen this node's refusal of its own copy of the request.
+        if self.server_of(&from.request).is_some_and(|server| server.is_muted) {
+            self.forget_request(&from.request);
+        }
         if self.servers.is_full() || self.is_retransmission(&from.request) {
             return None;
         }
@@ -55,10 +59,14 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Stops repeating the failure of an INVITE that another node has accepted with this 2xx.
     pub fn forget_failure(&mut self, ok: &Message) {
-        let index = self.matcher.server(ok).ok().and_then(|key| self.by_fingerprint.get(&key));
-        if index.and_then(|index| self.servers.peek(*index)).is_some_and(Server::repeats_failure) {
+        if self.server_of(ok).is_some_and(Server::repeats_failure) {
             self.forget_request(ok);
         }
+    }
+
+    fn server_of(&self, message: &Message) -> Option<&Server<O>> {
+        let key = self.matcher.server(message).ok()?;
+        self.servers.peek(*self.by_fingerprint.get(&key)?)
     }
 
     /// Carries on the INVITE client transaction of another node. If it had a provisional response

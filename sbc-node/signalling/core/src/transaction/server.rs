@@ -80,7 +80,7 @@ pub(super) struct Server<O> {
     /// Its sender may repeat the request by another connection, because the first one has ended or may end.
     expects_copies: bool,
     is_register: bool,
-    /// If the next response is a failure that timer G repeats, it is only stored.
+    /// Its next or last response is a failure that is only stored, until timer G sends it.
     pub(super) is_muted: bool,
 }
 
@@ -706,7 +706,8 @@ impl<O: Copy> TransactionLayer<O> {
             Do::SendResponse => {
                 server.request = None;
                 server.response = std::mem::take(&mut context.response);
-                if !(std::mem::take(&mut server.is_muted) && server.repeats_failure()) {
+                server.is_muted &= server.repeats_failure();
+                if !server.is_muted {
                     let (dest, response) = (server.dest, server.response.clone());
                     self.send(dest, response, token);
                 }
@@ -718,8 +719,8 @@ impl<O: Copy> TransactionLayer<O> {
                 self.send(dest, response, token);
             }
             Do::ResendResponse => {
-                let dest = server.dest;
-                let response = server.response.clone();
+                server.is_muted = false;
+                let (dest, response) = (server.dest, server.response.clone());
                 self.send(dest, response, token);
             }
             Do::DeliverAck => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::basic::*;
 use super::dtmf_services::b_dials_and_hangs_up;
+use super::hoster::received;
 use super::session::hang_up;
 use super::users;
 use super::world::*;
@@ -379,6 +380,25 @@ fn a_call_with_an_address_that_stays_behind_ends_before_the_move() {
         w.expect(Who::B, "CANCEL");
         assert!(w.ended_by_move(), "{groups:?}");
     }
+}
+
+#[test]
+fn a_ringing_call_that_comes_back_replaces_the_refused_copy_of_its_invite() {
+    let mut other = node(1);
+    let invite = ringing(&mut other);
+    other.hand_over(Last);
+    let record = other.records.last().unwrap().clone();
+    let mut w = node(2);
+    w.a_invites(&sdp(SDP_A));
+    w.expect(Who::B, "INVITE");
+    w.group_is(GroupChange::Lost);
+    w.group_is(GroupChange::Returned { calls: [record.id].into() });
+    w.group_is(GroupChange::Held);
+    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    w.ms(100);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let statuses = Vec::from_iter(received(&w, Who::A).iter().filter_map(Message::status));
+    assert!(statuses.contains(&200) && !statuses.contains(&503), "{}", w.ladder);
 }
 
 #[test]
