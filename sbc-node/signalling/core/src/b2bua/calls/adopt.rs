@@ -246,7 +246,7 @@ impl CallTable {
             }
             let moved = restore_media(call, cx, record, mode);
             call.inherit_silence(cx, record);
-            call.await_media(cx, record);
+            call.await_media(cx, record.served_ms.unwrap_or(cx.unix_ms()));
             let has_hung_up = |side: &Side| record.sides[slot(*side)].has_hung_up;
             if let Some(side) = Side::BOTH.into_iter().find(has_hung_up) {
                 return call.end(cx, EndedBy::side(side), Some(side), None);

@@ -1,4 +1,5 @@
-//! A call that has no media after a takeover: its BYE may have reached only the former node.
+//! A call that has no media after a takeover: its BYE may have reached only the former node. A call whose first
+//! commit was open at a loss of the majority is treated alike, because another node may have had it since.
 //!
 //! Until media comes, prepaid time is not reported. If the media timeout comes first, the call is billed until
 //! the former node last served it. A call without a media timeout waits only for a repetition of that BYE.
@@ -8,7 +9,6 @@ use std::time::Duration;
 use super::call::Call;
 use crate::b2bua::call::MediaWait;
 use crate::b2bua::env::Cx;
-use crate::contract::ReplicatedCall;
 use crate::media::{Side, SideStats};
 
 /// The first pause between two looks at the relay's counters. It doubles until [`CHECK_EVERY`].
@@ -23,13 +23,14 @@ const BYE_REPEATED_WITHIN: Duration = Duration::from_secs(5);
 const TRAILING_PACKETS: u64 = 25;
 
 impl Call {
-    /// Must be called for each answered call that is adopted, once its media is open.
-    pub(super) fn await_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+    /// Must be called for each answered call that another node may have ended since `served_ms`, once its
+    /// media is open.
+    pub(super) fn await_media(&mut self, cx: &mut Cx<'_>, served_ms: u64) {
         // After an outage, the stricter rules of `silence.rs` apply.
         if self.silence.is_some() {
             return;
         }
-        self.facts.went_unheard(record.served_ms.unwrap_or(cx.unix_ms()));
+        self.facts.went_unheard(served_ms);
         let packets = self.packets_of_peers(cx);
         let wait = MediaWait { began: cx.now, packets, check_at: cx.now + CHECK_AFTER };
         self.media_wait = Some(Box::new(wait));

@@ -12,7 +12,7 @@ use super::call::Call;
 use crate::b2bua::call::{Liveness, Silence, slot};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::replica::groups;
-use crate::contract::{EndCause, ReplicatedCall, ReplicatedStreamSide};
+use crate::contract::{EndCause, ReplicatedCall, ReplicatedStreamSide, Written};
 use crate::media::{Side, StreamStats};
 use crate::net::{Flow, INTERNAL};
 use crate::routing::TrunkConfig;
@@ -40,6 +40,7 @@ impl CallTable {
         if lasted <= CLUSTER_OUTAGE_MIN {
             return;
         }
+        let lost_ms = cx.env.clock.unix_ms(lost_at);
         for key in self.keys_where(|call| call.phase.up().is_some()) {
             self.with(cx, key, |call, cx| {
                 let is_absent = |group| cx.env.node.groups.state(group) == GroupState::Absent;
@@ -47,6 +48,12 @@ impl CallTable {
                     call.fall_silent(cx, lasted);
                 } else if call.silence.is_none() {
                     call.replica.is_unconfirmed = true;
+                    // Another node may have taken this call over and ended it, which no snapshot shows.
+                    let was_up = call.facts.answered_ms().is_some_and(|at_ms| at_ms <= lost_ms);
+                    let is_unsure = call.facts.written() == Written::Unsure;
+                    if was_up && is_unsure && call.media_wait.is_none() {
+                        call.await_media(cx, lost_ms);
+                    }
                 }
             });
         }

@@ -1,6 +1,6 @@
 //! After an outage of the cluster, a call is billed only if it shows that it is still up.
 
-use super::in_flight::{a_says, call_with, hold_answer, hold_offer, settings};
+use super::in_flight::{a_says, call_with, end_commit, hold_answer, hold_offer, settings};
 use super::*;
 use crate::contract::{CallEnd, Command, ComponentOrder, GroupChange, MissedTime, WallClock};
 use crate::media::MediaId;
@@ -244,6 +244,26 @@ fn a_stall_counts_as_time_without_a_majority() {
     w.input(Input::Command(Command::MajorityBack));
     command(&mut w, Command::Hangup);
     assert_eq!(billed(&w), (4, true));
+}
+
+#[test]
+fn a_call_whose_commit_was_open_at_the_loss_of_the_majority_must_show_media_afterwards() {
+    for (sides, billed_s) in [(&[][..], 4), (&[Side::A], 34)] {
+        let mut w = World::new();
+        w.hold_stores = true;
+        let invite = w.a_calls(&sdp(SDP_A));
+        w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+        end_commit(&mut w, false);
+        w.a_confirms();
+        w.ms(4_000);
+        w.input(Input::Command(Command::MajorityLost(w.now)));
+        w.ms(10_000);
+        w.input(Input::Command(Command::MajorityBack));
+        send_media(&mut w, sides);
+        w.ms(20_000);
+        time_out(&mut w);
+        assert_eq!(billed(&w), (billed_s, false));
+    }
 }
 
 /// A call whose node was last seen 4 s after the answer, and 1 s before the takeover.
