@@ -261,8 +261,8 @@ impl Charger {
     fn follow_credit(&mut self, entry: &mut Entry) -> Option<Instant> {
         let config = self.config.as_ref()?;
         let now_ms = self.now.unix_ms;
-        // A renewal that has failed is not tried again while the reports are held.
-        if entry.session.holds_reports() && !entry.session.is_open() {
+        // A renewal that has failed is not tried again while the reports are held, so it gets one new wait.
+        if entry.session.holds_reports() && !entry.session.is_open() && !entry.is_behind {
             entry.fall_behind();
         }
         let session = &mut entry.session;
