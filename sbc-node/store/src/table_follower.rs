@@ -146,9 +146,11 @@ impl TableFollower {
         }
         let aor =
             rows.first().map(|(_, row)| row).or(last).and_then(|row| binding::aor_of(row.value()));
+        // The rows are newer than the event. If this node has written the contact again, only the shard knows
+        // whether it has registered again.
+        let is_at_other = rows.iter().any(|(at, row)| *at == key && !self.is_ours(row));
         let deleted = match change {
-            // The rows are newer than the event: the contact may have registered again.
-            BindingChange::Deleted if rows.iter().any(|(row, _)| *row == key) => Vec::new(),
+            BindingChange::Deleted if is_at_other => Vec::new(),
             BindingChange::Deleted => vec![key.contact],
             BindingChange::Put | BindingChange::Expired | BindingChange::Void => Vec::new(),
         };

@@ -465,7 +465,8 @@ pub struct Gone {
 pub struct AorState {
     pub aor: Box<str>,
     pub bindings: Vec<ReplicatedBinding>,
-    /// Keys ([`contact_key`]) of contacts that a device or an operator has just removed.
+    /// Keys ([`contact_key`]) of contacts that a device or an operator has just removed. This node may have
+    /// written one again since, which `bindings` then has.
     pub deleted: Vec<u64>,
 }
 

@@ -510,7 +510,12 @@ impl Bindings {
             let newer = |held: &ReplicatedBinding| {
                 !held.ours && own.is_device_of(&held.record) && !own.is_after(&held.record)
             };
-            if state.deleted.contains(&key) {
+            let is_there = state
+                .bindings
+                .iter()
+                .any(|held| held.ours && contact_key(&held.record.contact) == key);
+            // A row that is newer than its removal counts only if a REGISTER has caused it.
+            if state.deleted.contains(&key) && (own.rewritten || !is_there) {
                 gone.extend(own.rewritten.then(|| own.gone()));
                 continue;
             }
@@ -518,9 +523,7 @@ impl Bindings {
                 continue;
             }
             let mut kept = own.copy();
-            let there =
-                |held: &ReplicatedBinding| held.ours && contact_key(&held.record.contact) == key;
-            if !state.bindings.iter().any(there) {
+            if !is_there {
                 (kept.stored_s, kept.rewritten) = (0, true);
             }
             new.push(kept);

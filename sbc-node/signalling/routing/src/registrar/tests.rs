@@ -565,6 +565,26 @@ fn a_connection_is_reached_by_the_node_that_holds_it_and_no_other() {
 }
 
 #[test]
+fn a_late_removal_ends_a_binding_that_was_written_again_without_a_register() {
+    for (is_rewritten, contacts) in [(false, 1), (true, 0)] {
+        let mut b = Bench::new(policy());
+        b.register("Contact: <sip:a@10.0.0.5>\r\n");
+        let written = record(&b.due());
+        if is_rewritten {
+            b.registrar.bindings().adopt(b.now, &seen(&[])).unwrap();
+            assert_eq!(record(&b.due()).bindings, written.bindings);
+        }
+        let key = contact_key("sip:a@10.0.0.5");
+        let late = AorState { deleted: vec![key], ..own(&[written]) };
+        b.registrar.bindings().adopt(b.now, &late).unwrap();
+        assert_eq!(b.contacts("alice").len(), contacts);
+        if is_rewritten {
+            assert_eq!(record(&b.due()).gone, [Gone { contact: key, own_only: true }]);
+        }
+    }
+}
+
+#[test]
 fn bindings_from_two_nodes_are_merged() {
     let (mut b, mut other) = (Bench::new(policy()), Bench::new(policy()));
     b.register("Contact: <sip:a@10.0.0.5>\r\n");
