@@ -432,6 +432,10 @@ impl RaftNode {
         let shared = former.tables();
         let carried = shared.read().dialogs_of(self.config.id).map(|(key, _)| *key).collect();
         self.lease.carries(carried, former.seen_index());
+        if self.applied <= former.seen_index() {
+            // The former core has reported all changes that this one has just read from the log.
+            self.outputs.retain(|it| !matches!(it, Output::Event(Event::BindingChanged { .. })));
+        }
         self.former_tables = Some(shared);
         self.share_tables();
     }

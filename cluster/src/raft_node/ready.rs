@@ -92,7 +92,7 @@ impl RaftNode {
         self.owners_since = position.index;
         tables.read_up_to(self.config.format);
         let id = self.config.id;
-        let removed = tables.removed_bindings_of(id, &self.tables.read());
+        let removed = tables.removed_bindings_of(id, &self.tables().read());
         let mut owned: Vec<DialogKey> = {
             let mut shared = self.tables.write();
             let owned = shared.dialogs_of(id).map(|(key, _)| *key).collect();
@@ -370,6 +370,8 @@ impl RaftNode {
                     self.event(Event::SettingChanged(key));
                 }
                 Effect::Ban { key, added } => self.event(Event::BanChanged { key, added }),
+                // The former core has reported it, and the contact may have registered again since.
+                Effect::Binding { .. } if index <= self.lease.carried_until() => {}
                 Effect::Binding { key, change, last } => {
                     self.event(Event::BindingChanged { key, change, last });
                 }

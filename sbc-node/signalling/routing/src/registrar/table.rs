@@ -384,7 +384,7 @@ impl Bindings {
             b.ping_s = gap_s.map_or(b.ping_s, |gap_s| now_s + gap_s);
         }
         if b.has_missed_a_request(said) {
-            b.stored_s = 0;
+            (b.stored_s, b.rewritten) = (0, false);
         }
         b.cseq = said.cseq;
         b.refreshed_s = now_s;

@@ -566,7 +566,9 @@ fn a_connection_is_reached_by_the_node_that_holds_it_and_no_other() {
 
 #[test]
 fn a_late_removal_ends_a_binding_that_was_written_again_without_a_register() {
-    for (is_rewritten, contacts) in [(false, 1), (true, 0)] {
+    for (is_rewritten, has_returned, contacts) in
+        [(false, false, 1), (true, false, 0), (true, true, 1)]
+    {
         let mut b = Bench::new(policy());
         b.register("Contact: <sip:a@10.0.0.5>\r\n");
         let written = record(&b.due());
@@ -574,11 +576,15 @@ fn a_late_removal_ends_a_binding_that_was_written_again_without_a_register() {
             b.registrar.bindings().adopt(b.now, &seen(&[])).unwrap();
             assert_eq!(record(&b.due()).bindings, written.bindings);
         }
+        if has_returned {
+            b.cseq += 5;
+            b.register("Contact: <sip:a@10.0.0.5>\r\n");
+        }
         let key = contact_key("sip:a@10.0.0.5");
         let late = AorState { deleted: vec![key], ..own(&[written]) };
         b.registrar.bindings().adopt(b.now, &late).unwrap();
         assert_eq!(b.contacts("alice").len(), contacts);
-        if is_rewritten {
+        if contacts == 0 {
             assert_eq!(record(&b.due()).gone, [Gone { contact: key, own_only: true }]);
         }
     }
