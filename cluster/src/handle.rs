@@ -167,6 +167,11 @@ impl Handle {
         self.shared.lease.was_granted()
     }
 
+    /// The time since proposals of this node last left for a leader. No other node knows one that was made since.
+    pub fn proposed_ago(&self) -> Duration {
+        self.shared.lease.proposed_ago(clock::now())
+    }
+
     /// An upper bound on the part of the hand-over delay that has elapsed since the latest
     /// confirmation; `None` without a lease. Other nodes take nothing over before the whole delay
     /// has elapsed. On slow links the delay starts some time after the confirmation was requested.

@@ -37,6 +37,8 @@ struct SharedLease {
     /// Start of the hand-over delay.
     counts_from: AtomicU64,
     renewed: watch::Sender<()>,
+    /// The last time at which proposals of this node left for a leader. They need no lease to be committed.
+    proposed_at: AtomicU64,
 }
 
 fn nanos(time: Time) -> u64 {
@@ -57,6 +59,10 @@ impl LeaseCell {
     pub(crate) fn age(&self, now: Time) -> Option<Duration> {
         let from = Duration::from_nanos(self.0.counts_from.load(Ordering::Acquire));
         self.is_valid(now).then(|| now.saturating_sub(from))
+    }
+
+    pub(crate) fn proposed_ago(&self, now: Time) -> Duration {
+        now.saturating_sub(Duration::from_nanos(self.0.proposed_at.load(Ordering::Acquire)))
     }
 
     /// Changes with each confirmation.
@@ -192,6 +198,10 @@ impl Lease {
             waiting: Vec::new(),
             held: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn note_proposed(&self, now: Time) {
+        self.cell.0.proposed_at.store(nanos(now), Ordering::Release);
     }
 
     pub(super) fn carries(&mut self, dialogs: BTreeSet<DialogKey>, until: u64) {

@@ -225,6 +225,7 @@ impl RaftNode {
             return;
         }
         if count > 0 {
+            self.lease.note_proposed(self.now);
             if self.session.in_flight == 0 {
                 self.session.progress_at = self.now;
             }

@@ -212,9 +212,9 @@ impl EndedCalls {
         }
         let has_lease = self.handle.lease_valid();
         let had_lease = !self.without_lease.write().remove(&cdr.call);
-        // No other node can have a call that began after the lease had ended.
-        let lease_ended_ms = self.stats.lease_seen_ms.load(Ordering::Relaxed) + millis(TICK);
-        if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > lease_ended_ms {
+        // No other node can have a call whose writes have not left this one.
+        let proposed_ms = self.handle.unix_ms().saturating_sub(millis(self.handle.proposed_ago()));
+        if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > proposed_ms {
             return self.write_at_once(&cdr, sink);
         }
         cdr.ended_ms = true_end_ms(&cdr, self.handover_ms);
