@@ -68,6 +68,8 @@ impl Bridge<'_> {
         let is_ending = matches!(*self.phase, Phase::Ending(_));
         let purpose = Purpose::Exchange { call: self.key, number: exchange.number };
         let mut is_open = status < 200;
+        let is_replicated_bye =
+            matches!(exchange.kind, ExchangeKind::Bye) && self.facts.written() != Written::Never;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
             early_media::read(message, &mut agent.leg.peer);
@@ -76,6 +78,10 @@ impl Bridge<'_> {
             if !is_outdated && agent.retry(cx, &mut exchange.request, message, purpose) {
                 is_open = true;
                 exchange.conn = agent.leg.connection();
+            }
+            // RFC 3261 §12.2.2: the peer keeps its dialog if another node has overtaken this BYE.
+            if is_outdated && is_replicated_bye {
+                agent.repeat_outdated_bye(cx);
             }
             if is_invite && status < 200 {
                 // A re-INVITE may take as long as a phone may ring.

@@ -370,6 +370,12 @@ fn complete(
 }
 
 impl UserAgent<'_> {
+    /// Sends a further BYE, above every CSeq that another node may have used since it took the call over.
+    pub(crate) fn repeat_outdated_bye(&mut self, cx: &mut Cx<'_>) {
+        self.leg.dialog.inherit(2 * SKIP_MAX, None, None);
+        self.repeat_bye(cx);
+    }
+
     /// Retransmits the 2xx of a call that was answered shortly before the takeover: the caller may not
     /// have received it before its node died (RFC 3261 §13.3.1.4).
     ///

@@ -140,6 +140,21 @@ fn the_byes_of_an_ended_call_are_repeated_from_its_record_without_a_write() {
 }
 
 #[test]
+fn rfc3261_12_2_2_a_bye_that_another_node_has_overtaken_is_sent_once_more_with_a_higher_cseq() {
+    let (mut old, call) = call_with(settings(1));
+    let mut next = successor(&old.records[0], 3_600_000);
+    a_says(&mut next, &call, "INFO", 102, "");
+    let overtaking = seq(&next.expect(Who::B, "INFO"));
+    a_says(&mut old, &call, "BYE", 103, "");
+    let bye = old.expect(Who::B, "BYE");
+    old.answer(Who::B, &bye, 500, "", "");
+    let again = old.expect(Who::B, "BYE");
+    assert!(seq(&bye) < overtaking && overtaking < seq(&again));
+    old.answer(Who::B, &again, 500, "", "");
+    old.nothing(Who::B);
+}
+
+#[test]
 fn two_takeovers_in_quick_succession_use_different_cseqs() {
     let (old, call) = call_with(settings(1));
     let [first, second] = [1_300, 1_320].map(|ms| {
