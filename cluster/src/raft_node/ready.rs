@@ -92,7 +92,11 @@ impl RaftNode {
         self.owners_since = position.index;
         tables.read_up_to(self.config.format);
         let id = self.config.id;
-        let removed = tables.removed_bindings_of(id, &self.tables().read());
+        // After a failure of the disk, the readers' tables may be newer than the snapshot.
+        let removed = match position.index < seen {
+            true => Vec::new(),
+            false => tables.removed_bindings_of(id, &self.tables().read()),
+        };
         let mut owned: Vec<DialogKey> = {
             let mut shared = self.tables.write();
             let owned = shared.dialogs_of(id).map(|(key, _)| *key).collect();

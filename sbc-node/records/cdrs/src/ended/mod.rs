@@ -212,8 +212,10 @@ impl EndedCalls {
         }
         let has_lease = self.handle.lease_valid();
         let had_lease = !self.without_lease.write().remove(&cdr.call);
-        // No other node can have a call whose writes have not left this one.
-        let proposed_ms = self.handle.unix_ms().saturating_sub(millis(self.handle.proposed_ago()));
+        // No other node can have a call whose writes have not left this one. The time of day is read last, so
+        // that a stall here errs on the safe side.
+        let proposed_ago = self.handle.proposed_ago();
+        let proposed_ms = self.handle.unix_ms().saturating_sub(millis(proposed_ago));
         if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > proposed_ms {
             return self.write_at_once(&cdr, sink);
         }

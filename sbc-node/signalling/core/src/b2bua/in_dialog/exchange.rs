@@ -14,7 +14,7 @@ use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, early_media, gate, hide, wire};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
-use crate::contract::{EndCause, Written};
+use crate::contract::{EndCause, EndedBy, Written};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -68,8 +68,10 @@ impl Bridge<'_> {
         let is_ending = matches!(*self.phase, Phase::Ending(_));
         let purpose = Purpose::Exchange { call: self.key, number: exchange.number };
         let mut is_open = status < 200;
-        let is_replicated_bye =
-            matches!(exchange.kind, ExchangeKind::Bye) && self.facts.written() != Written::Never;
+        // A hang-up by the SBC does not count if another node has carried the call on.
+        let is_final_bye = matches!(exchange.kind, ExchangeKind::Bye)
+            && matches!(self.facts.ended_by(), Some(EndedBy::Caller | EndedBy::Callee))
+            && self.facts.written() != Written::Never;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
             early_media::read(message, &mut agent.leg.peer);
@@ -80,7 +82,7 @@ impl Bridge<'_> {
                 exchange.conn = agent.leg.connection();
             }
             // RFC 3261 §12.2.2: the peer keeps its dialog if another node has overtaken this BYE.
-            if is_outdated && is_replicated_bye {
+            if is_outdated && is_final_bye {
                 agent.repeat_outdated_bye(cx);
             }
             if is_invite && status < 200 {

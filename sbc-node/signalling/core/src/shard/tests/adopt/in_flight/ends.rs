@@ -155,6 +155,17 @@ fn rfc3261_12_2_2_a_bye_that_another_node_has_overtaken_is_sent_once_more_with_a
 }
 
 #[test]
+fn an_overtaken_bye_of_the_sbc_itself_leaves_the_call_to_the_other_node() {
+    let (mut old, _) = call_with(settings(1));
+    old.order(ComponentOrder::NoCredit(old.records[0].id));
+    for who in [Who::A, Who::B] {
+        let bye = old.expect(who, "BYE");
+        old.answer(who, &bye, 500, "", "");
+        old.nothing(who);
+    }
+}
+
+#[test]
 fn two_takeovers_in_quick_succession_use_different_cseqs() {
     let (old, call) = call_with(settings(1));
     let [first, second] = [1_300, 1_320].map(|ms| {
