@@ -396,6 +396,8 @@ fn taken_over(
         (all.iter().filter(|s| *s == "standby").count() == 2).then_some(registered + 1)
     });
     let before = registrar.heard();
+    // Nothing waits for the write of a registration. A token is committed after it.
+    three.node(first).ctl("cluster token");
     three.kill(first);
     let rest: Vec<usize> = (1..=3).filter(|n| *n != first).collect();
     wait_for("another to be registered", LONG, || {
