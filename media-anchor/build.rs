@@ -9,6 +9,7 @@ const SOURCES: [&str; 3] =
 
 fn main() -> ExitCode {
     println!("cargo::rerun-if-env-changed=CLANG");
+    println!("cargo::rerun-if-changed=src/kernel/ebpf/common.bpf.h");
     let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("set by cargo"));
     for source in SOURCES.map(Path::new) {
         println!("cargo::rerun-if-changed={}", source.display());

@@ -4,33 +4,13 @@
 // relay.bpf.c calls this program for each packet that it does not relay. All packets that are not taken
 // pass unchanged. build.rs compiles this file; intake.rs fills the maps.
 
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
+#include "common.bpf.h"
 
-#define SEC(name) __attribute__((section(name), used))
-#define INLINE static inline __attribute__((always_inline))
-#define __uint(name, val) int (*name)[val]
-#define __type(name, val) typeof(val) *name
 #define __array(name, val) typeof(val) *name[]
 
-#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-#define BE16(x) ((__u16)__builtin_bswap16(x))
-#else
-#define BE16(x) ((__u16)(x))
-#endif
-
-static void *(*map_lookup)(void *map, const void *key) = (void *)BPF_FUNC_map_lookup_elem;
-static long (*load_bytes)(const struct __sk_buff *skb, __u32 offset, void *to,
-			  __u32 len) = (void *)BPF_FUNC_skb_load_bytes;
-static __u64 (*ktime_get_ns)(void) = (void *)BPF_FUNC_ktime_get_ns;
-static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)BPF_FUNC_ringbuf_reserve;
-static void (*ringbuf_submit)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_submit;
 static void (*ringbuf_discard)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_discard;
 
-#define NEXT (-1) /* TC_ACT_UNSPEC, TCX_NEXT: pass the packet to the stack */
 #define TAKEN 2 /* TC_ACT_SHOT, TCX_DROP: tcx has no verdict for a consumed packet */
-#define ETH_LEN 14
 
 /* The same values as in intake.rs. */
 #define RING_BYTES (2 << 20)
@@ -143,9 +123,7 @@ INLINE int copy(struct __sk_buff *skb, void *ring, __u64 len, const __u32 room)
 
 	if (!record)
 		return 0;
-	/* Keep the compiler from dropping the check that the verifier needs. */
-	asm volatile("" : "+r"(len));
-	if (len < 1 || len > room || load_bytes(skb, ETH_LEN, record->packet, len) != 0) {
+	if (!load_bounded(skb, ETH_LEN, record->packet, len, room)) {
 		ringbuf_discard(record, 0);
 		return 0;
 	}

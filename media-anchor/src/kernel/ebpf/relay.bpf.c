@@ -8,27 +8,9 @@
 // Of audio it also measures loss and jitter, counts DTMF digits, changes SSRC, sequence number and
 // timestamp where the SBC has written to the receiver, and copies the packets of recorded flows into a
 // ring buffer (ring.rs).
-//
-// Helpers and maps are declared here, so that the build needs only the kernel's headers.
 
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
+#include "common.bpf.h"
 
-#define SEC(name) __attribute__((section(name), used))
-#define INLINE static inline __attribute__((always_inline))
-#define __uint(name, val) int (*name)[val]
-#define __type(name, val) typeof(val) *name
-
-#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-#define BE16(x) ((__u16)__builtin_bswap16(x))
-#define BE32(x) ((__u32)__builtin_bswap32(x))
-#else
-#define BE16(x) ((__u16)(x))
-#define BE32(x) ((__u32)(x))
-#endif
-
-static void *(*map_lookup)(void *map, const void *key) = (void *)BPF_FUNC_map_lookup_elem;
 static long (*l4_csum_replace)(struct __sk_buff *skb, __u32 offset, __u64 from, __u64 to,
 			       __u64 flags) = (void *)BPF_FUNC_l4_csum_replace;
 static __s64 (*csum_diff)(const void *from, __u32 from_size, const void *to, __u32 to_size,
@@ -36,20 +18,13 @@ static __s64 (*csum_diff)(const void *from, __u32 from_size, const void *to, __u
 static long (*pull_data)(struct __sk_buff *skb, __u32 len) = (void *)BPF_FUNC_skb_pull_data;
 static long (*redirect_neigh)(__u32 ifindex, struct bpf_redir_neigh *params, int len,
 			      __u64 flags) = (void *)BPF_FUNC_redirect_neigh;
-static long (*load_bytes)(const struct __sk_buff *skb, __u32 offset, void *to,
-			  __u32 len) = (void *)BPF_FUNC_skb_load_bytes;
 static long (*store_bytes)(struct __sk_buff *skb, __u32 offset, const void *from, __u32 len,
 			   __u64 flags) = (void *)BPF_FUNC_skb_store_bytes;
-static __u64 (*ktime_get_ns)(void) = (void *)BPF_FUNC_ktime_get_ns;
-static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)BPF_FUNC_ringbuf_reserve;
-static void (*ringbuf_submit)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_submit;
 static long (*tail_call)(void *ctx, void *programs, __u32 index) = (void *)BPF_FUNC_tail_call;
 
-#define NEXT (-1) /* TC_ACT_UNSPEC, TCX_NEXT: pass the packet to the stack */
 #define AF_INET 2
 #define AF_INET6 10
 #define TTL 64
-#define ETH_LEN 14
 #define L4_4 (ETH_LEN + 20)
 #define L4_6 (ETH_LEN + 40)
 #define UDP_CSUM 6
@@ -267,9 +242,7 @@ INLINE void copy(struct __sk_buff *skb, struct audio *audio, __u32 at, __u64 len
 	copy->missed = audio->missed;
 	copy->len = 0;
 	audio->missed = 0;
-	/* Keep the compiler from dropping the check that the verifier needs. */
-	asm volatile("" : "+r"(len));
-	if (len > 0 && len <= room && load_bytes(skb, at, copy->packet, len) == 0)
+	if (load_bounded(skb, at, copy->packet, len, room))
 		copy->len = len;
 	ringbuf_submit(copy, BPF_RB_NO_WAKEUP);
 }
