@@ -62,7 +62,7 @@ check: verify ## before a commit: verify, tidy, the tests on virtual time, and t
 	@tests/scripts/test.sh --check
 
 test: ## the tests of CI (PART: a crate, e2e, deploy or tidy; NAME: a text in their names)
-	@tests/scripts/deps.sh $(if $(filter-out e2e deploy,$(call given,PART)),nextest,test)
+	@tests/scripts/deps.sh $(if $(filter-out e2e deploy media-anchor,$(call given,PART)),nextest,test)
 	@tests/scripts/test.sh $(selection)
 
 test-all: ## before a release: those, and the tests with large or slow tools (PART and NAME as above)

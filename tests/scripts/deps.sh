@@ -36,7 +36,8 @@ docker=(docker.io docker-compose)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
     curl python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
-    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
+    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind
+    qemu-system-x86 kmod)
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
     freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip
     kamailio-ims-modules kamailio-presence-modules prosody)
@@ -214,6 +215,11 @@ asterisk() {
     fi
 }
 
+# kernel SUITE: the kernel of a Debian release, for the tests that boot it. Another script makes another folder.
+kernel() {
+    tool "kernel-$1" tests/scripts/kernel.sh "$1" "$(sha256sum <tests/scripts/kernel.sh)"
+}
+
 # from_conda PLACE SPEC...: Debian has no client of conda-forge, so without micromamba the conda project's library
 # installs the programs.
 from_conda() {
@@ -280,6 +286,7 @@ test_tools() {
     for_tests python_peer aiortc --only-binary :all: aiortc==1.17.2
     for_tests charging_and_sms
     for_tests asterisk
+    for_tests kernel bookworm
 }
 
 debian "${build[@]}" "${want[@]}"
@@ -320,6 +327,8 @@ all)
     for_tests bot_tools
     for_tests jasmin
     for_tests xmpp_users
+    for_tests kernel bullseye
+    for_tests kernel trixie
     for_tests conda seaweedfs seaweedfs=4.18
     ;;
 bench)

@@ -1,5 +1,5 @@
 //! The tools that the tests of several crates share: a SIP phone, a node, other processes, HTTP,
-//! certificates, waiting and free ports.
+//! certificates, waiting, free ports and other kernels.
 //!
 //! A fault of the product's parser must not hide itself, so messages are read and written here.
 //! Only the digest comes from the product.
@@ -8,6 +8,7 @@ mod admin;
 pub mod certificates;
 pub mod command;
 pub mod dialog;
+pub mod guest;
 pub mod http;
 pub mod mariadb;
 pub mod message;
