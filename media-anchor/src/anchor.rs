@@ -18,9 +18,8 @@ use crate::driver::Driver;
 use crate::engine::{Engine, KernelStats};
 use crate::events::EventSink;
 use crate::handle::Handle;
-use crate::kernel::{Firewall, FirewallWatch};
 use crate::links::Links;
-use crate::offload::{NO_INTAKE, Offload};
+use crate::offload::{Firewall, MediaPorts, NO_INTAKE, Offload};
 use crate::ports::PortCounts;
 use crate::record::{self, Notify, Recorders};
 use crate::relay::{Bypass, Mailbox, Message, Relay, ThreadTotals};
@@ -98,7 +97,7 @@ pub struct MediaAnchor {
     standby: Option<Standby>,
     own_sockets: Option<String>,
     /// The firewall if the bypass depends on it, or the reason why there is no bypass.
-    bypass: Result<Option<Arc<Firewall>>, String>,
+    bypass: Result<Option<Arc<dyn Firewall>>, String>,
     fingerprint: Fingerprint,
 }
 
@@ -119,13 +118,16 @@ impl MediaAnchor {
             Err(reason) => (None, Some(reason)),
         };
         let (steering, sockets) = steering.unzip();
-        let opened = bypasses(&config, offload.as_mut(), sockets.as_deref())
-            .inspect_err(|reason| tracing::info!(reason, "no media bypasses the network stack"));
-        let bypass = match &opened {
-            Ok((_, watch)) => Ok(watch.as_ref().map(FirewallWatch::firewall)),
-            Err(reason) => Err(reason.clone()),
+        if let Some(offload) = &mut offload {
+            offload.prepare(&media_ports(&config));
+        }
+        let (bypasses, bypass) = match bypasses(&config, offload.as_mut(), sockets.as_deref()) {
+            Ok((bypasses, firewall)) => (bypasses, Ok(firewall)),
+            Err(reason) => {
+                tracing::info!(reason, "no media bypasses the network stack");
+                (Vec::new(), Err(reason))
+            }
         };
-        let (bypasses, watch) = opened.unwrap_or_default();
         let mut bypasses = bypasses.into_iter();
         let addresses = Arc::new(Addresses::new(&config, steering));
         let kernel = offload.as_ref().map(|offload| offload.name());
@@ -162,9 +164,7 @@ impl MediaAnchor {
             bypass,
             fingerprint: identity.fingerprint(),
         };
-        if let Some(watch) = watch {
-            anchor.spawn("media-firewall".to_owned(), move || watch.run())?;
-        }
+        anchor.follow_ports(&config);
         anchor.start_recorders()?;
         let queues = anchor.start_workers()?;
         let mut sockets = sockets.into_iter().flatten();
@@ -250,7 +250,14 @@ impl MediaAnchor {
     pub fn update(&self, config: &Config) -> Result<(), TooManyAddresses> {
         self.shared.addresses.update(config)?;
         self.shared.services.update(config);
+        self.follow_ports(config);
         Ok(())
+    }
+
+    fn follow_ports(&self, config: &Config) {
+        if let Ok(Some(firewall)) = &self.bypass {
+            firewall.set_media_ports(media_ports(config));
+        }
     }
 
     /// The fingerprint of our DTLS certificate, for SDP.
@@ -278,8 +285,8 @@ impl MediaAnchor {
     pub fn userspace_path(&self) -> UserspacePath {
         let (way, reason) = match &self.bypass {
             Ok(Some(firewall)) => match firewall.obstacle() {
-                Some(obstacle) => ("stack", obstacle.to_string()),
-                None => ("bypass", "it skips no rule of nftables, iptables or TC".to_owned()),
+                Some(obstacle) => ("stack", obstacle),
+                None => ("bypass", "no firewall rule must see each packet".to_owned()),
             },
             Ok(None) => ("bypass", "asked for in the configuration".to_owned()),
             Err(reason) => ("stack", reason.clone()),
@@ -369,32 +376,45 @@ fn steer(config: &Config, threads: usize) -> Result<(Arc<Steering>, Vec<SteeredS
     Ok((Arc::new(steering), sockets))
 }
 
+/// The ports that exchange packets with a network.
+fn media_ports(config: &Config) -> Vec<MediaPorts> {
+    let mut ports = Vec::new();
+    for interface in config.interfaces.iter().filter(|it| !config.policy.is_in_process(it)) {
+        for address in interface.v4.iter().chain(&interface.v6) {
+            ports.push(MediaPorts { address: address.local, range: interface.ports.clone() });
+        }
+    }
+    ports
+}
+
+/// The bypass of each relay thread, and the firewall if they depend on it.
+type Bypasses = (Vec<Bypass>, Option<Arc<dyn Firewall>>);
+
 /// Opens the bypass of each relay thread, or returns the reason why it cannot.
 fn bypasses(
     config: &Config,
     offload: Option<&mut Box<dyn Offload>>,
     sockets: Option<&[SteeredSockets]>,
-) -> Result<(Vec<Bypass>, Option<FirewallWatch>), String> {
+) -> Result<Bypasses, String> {
     if config.bypass == BypassMode::Off {
         return Err("switched off in the configuration".to_owned());
     }
     let sockets = sockets.ok_or("each port has its own socket")?;
-    let intakes = offload.ok_or(NO_INTAKE)?.intakes(sockets.len())?;
-    let watch = (config.bypass == BypassMode::Auto).then(FirewallWatch::open).transpose();
-    let watch = watch.map_err(|error| format!("the firewall cannot be read: {error}"))?;
-    let opened = intakes.into_iter().zip(sockets).map(|(intake, sockets)| {
-        Bypass::open(intake, sockets, watch.as_ref().map(FirewallWatch::firewall))
-    });
-    Ok((opened.collect::<Result<_, _>>().map_err(|error| error.to_string())?, watch))
+    let offload = offload.ok_or(NO_INTAKE)?;
+    let intakes = offload.intakes(sockets.len())?;
+    let firewall = match config.bypass {
+        BypassMode::Auto => Some(offload.firewall().ok_or("the firewall cannot be read")?),
+        BypassMode::Always | BypassMode::Off => None,
+    };
+    let opened = intakes.into_iter().zip(sockets);
+    let opened = opened.map(|(intake, sockets)| Bypass::open(intake, sockets, firewall.clone()));
+    Ok((opened.collect::<Result<_, _>>().map_err(|error| error.to_string())?, firewall))
 }
 
 impl Drop for MediaAnchor {
     fn drop(&mut self) {
         for relay in &self.shared.relays {
             relay.post(Message::Stop);
-        }
-        if let Ok(Some(firewall)) = &self.bypass {
-            firewall.stop();
         }
         join(&mut self.threads);
         self.recorders.stop();

@@ -219,7 +219,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 20] = [
+const REASONS: [UserspaceReason; 23] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -240,6 +240,9 @@ const REASONS: [UserspaceReason; 20] = [
     UserspaceReason::Renumber,
     UserspaceReason::Keepalive,
     UserspaceReason::InProcess,
+    UserspaceReason::Mtu,
+    UserspaceReason::Firewall,
+    UserspaceReason::Nat,
 ];
 const KERNEL: u8 = 255;
 

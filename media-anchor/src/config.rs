@@ -146,7 +146,7 @@ impl Default for OffloadConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BypassMode {
-    /// While they would skip no rule of a firewall.
+    /// While no firewall rule must see each packet.
     #[default]
     Auto,
     /// Also if rules then see only one packet a second.

@@ -65,6 +65,7 @@ mod workers;
 /// Entry points for fuzzing. The product does not use them.
 pub mod fuzz {
     pub use crate::engine::fuzz::fuzz_ports;
+    pub use crate::kernel::fuzz_rules;
     pub use crate::relay::fuzz_frame;
 }
 

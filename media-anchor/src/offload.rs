@@ -9,7 +9,8 @@
 //! relay thread ◀─ FlowOutcome ── driver thread ◀─ outcomes, counters ──┘
 //! ```
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Instant;
@@ -140,6 +141,28 @@ pub trait Intake: AsFd + Send {
     fn take(&mut self, read: &mut dyn FnMut(&[u8]));
 }
 
+/// The media ports of one local address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MediaPorts {
+    pub address: IpAddr,
+    pub range: RangeInclusive<u16>,
+}
+
+/// The host's firewall, as far as it decides whether relay threads may bypass the network stack.
+pub trait Firewall: Send + Sync {
+    /// Sets the ports whose packets the verdict is about.
+    fn set_media_ports(&self, ports: Vec<MediaPorts>);
+
+    /// Whether the bypass is allowed now.
+    fn allows(&self, now: Instant) -> bool;
+
+    /// The same for a thread that has packets for the bypass. The rules are then read more often.
+    fn ask(&self, now: Instant) -> bool;
+
+    /// The rule that forbids the bypass, as a sentence for operators.
+    fn obstacle(&self) -> Option<String>;
+}
+
 /// The reason why there is no [`Intake`] without eBPF.
 pub(crate) const NO_INTAKE: &str = "the kernel relay is not eBPF";
 
@@ -210,6 +233,12 @@ pub enum UserspaceReason {
     Pending,
     /// There is no route or no usable device.
     NoRoute,
+    /// The path to the endpoint has a smaller MTU, and the kernel relay cannot check lengths.
+    Mtu,
+    /// A rule of the host's firewall acts on the packets.
+    Firewall,
+    /// The host translates the addresses.
+    Nat,
     /// The kernel table is full.
     Full,
     /// The kernel refused (`EPERM`, `ENOBUFS`, …). It is tried again later.
@@ -238,6 +267,9 @@ impl UserspaceReason {
             UserspaceReason::InProcess => "bot or queue",
             UserspaceReason::Pending => "pending",
             UserspaceReason::NoRoute => "no route",
+            UserspaceReason::Mtu => "path mtu",
+            UserspaceReason::Firewall => "firewall rule",
+            UserspaceReason::Nat => "nat on this host",
             UserspaceReason::Full => "kernel table full",
             UserspaceReason::Refused => "kernel refused",
         }
@@ -276,7 +308,7 @@ pub enum FlowOutcome {
     Refused(FlowId, UserspaceReason),
     /// Removed, with its last counters (zero if it was not installed).
     Removed(FlowId, FlowCounters),
-    /// Removed without a request, because a route or device was lost. Contains the last counters.
+    /// Removed without a request, because a route or device was lost or a rule applies. Contains the last counters.
     Evicted(FlowId, UserspaceReason, FlowCounters),
 }
 
@@ -309,6 +341,14 @@ pub trait Offload: Send {
     fn intakes(&mut self, _threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
         Err(NO_INTAKE.to_owned())
     }
+
+    /// The firewall that the relay follows.
+    fn firewall(&self) -> Option<Arc<dyn Firewall>> {
+        None
+    }
+
+    /// Prepares the devices of these ports, before any call uses them.
+    fn prepare(&mut self, _ports: &[MediaPorts]) {}
 
     /// Applies `changes` and appends one outcome for each, in order.
     fn apply(&mut self, changes: &[FlowChange], outcomes: &mut Vec<FlowOutcome>);

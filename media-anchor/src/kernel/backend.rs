@@ -94,6 +94,9 @@ pub(crate) trait Backend: Send {
         Vec::new()
     }
 
+    /// Does the part of [`Backend::attach`] that would disturb running calls.
+    fn prepare(&mut self, _device: &Device) {}
+
     /// Starts to look up packets that arrive through `device`. Replaces a former attachment.
     fn attach(&mut self, device: &Device) -> Result<(), Fault>;
 

@@ -11,7 +11,7 @@ use super::element::{Counters, Element, Key};
 use super::network::Changes;
 use super::plan::{self, Reason};
 use super::relay::{Installed, Relay, reason_of};
-use crate::offload::{FlowId, FlowOutcome};
+use crate::offload::{Flow, FlowId, FlowOutcome};
 
 /// Number of listing parts read in one poll.
 const PIECES_PER_POLL: usize = 8;
@@ -34,6 +34,7 @@ impl Relay {
                 self.replan(&changes);
             }
         }
+        self.review(now);
         self.attach_for_intakes();
         if now.duration_since(self.checked_at) >= self.settings.check_every {
             self.checked_at = now;
@@ -82,16 +83,17 @@ impl Relay {
 
     /// Plans the flows again whose routes may have changed.
     fn replan(&mut self, changes: &Changes) {
-        let touched: Vec<FlowId> = self
-            .flows
-            .values()
-            .filter(|i| changes.touch(i.flow.leaves.dst.ip().to_canonical()))
-            .map(|i| i.flow.id)
-            .collect();
+        let flows = self.flows.values().map(|installed| installed.flow);
+        let touched: Vec<Flow> =
+            flows.filter(|flow| changes.touch(flow.leaves.dst.ip().to_canonical())).collect();
+        let desired = touched.iter().map(|flow| (flow.id, self.plan(flow))).collect();
+        self.move_flows(desired);
+    }
+
+    /// Gives flows their new elements, or returns them to userspace.
+    pub(super) fn move_flows(&mut self, desired: Vec<(FlowId, Result<Element, Reason>)>) {
         let mut moves = Vec::new();
-        for id in touched {
-            let Some(flow) = self.flows.get(&id).map(|i| i.flow) else { continue };
-            let desired = self.plan(&flow);
+        for (id, desired) in desired {
             let Some(installed) = self.flows.get(&id) else { continue };
             let ops = plan::diff(Some(&installed.element), desired.as_ref().ok());
             if !ops.is_empty() {

@@ -2,12 +2,12 @@
 //!
 //! Route lookups ask the kernel (RTM_GETROUTE), which applies policy rules, metrics and multipath.
 //! Neighbours are not read: both kernel relays resolve them for each packet, so a changed link
-//! address is used at once. `mend.rs` handles the changes.
+//! address is used at once. `mend.rs` handles the notices, and `review.rs` the changes without one.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use super::backend::Device;
 use super::ipsec::Policies;
@@ -62,11 +62,29 @@ impl Prefix {
     }
 }
 
+/// The fields of a datagram by which the stack chooses its route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Route {
+    /// One of our addresses, or one that will be ours after a takeover.
+    pub(crate) src: IpAddr,
+    pub(crate) dst: IpAddr,
+    pub(crate) dscp: u8,
+}
+
+impl Route {
+    pub(crate) fn new(src: SocketAddr, dst: SocketAddr, dscp: Option<u8>) -> Route {
+        let (src, dst) = (src.ip().to_canonical(), dst.ip().to_canonical());
+        Route { src, dst, dscp: dscp.unwrap_or(0) & 0x3f }
+    }
+}
+
 /// The network stack as the relay needs it. The tests have an implementation without a kernel.
 pub(crate) trait Network: Send {
-    /// The next hop of a datagram from `src` to `dst`. `src` is one of our addresses, or will be
-    /// after a takeover.
-    fn next_hop(&mut self, src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason>;
+    /// The next hop of a datagram. The answer may come from a cache.
+    fn next_hop(&mut self, route: Route) -> Result<NextHop, Reason>;
+
+    /// Empties that cache.
+    fn forget_routes(&mut self);
 
     /// The device that holds a local address, with its MTU.
     fn device_of(&self, local: IpAddr) -> Option<(Device, u32)>;
@@ -88,6 +106,8 @@ pub(crate) trait Network: Send {
 struct Link {
     device: Device,
     up: bool,
+    /// Its change is the only notice that the kernel now skips, or again uses, the link's routes.
+    has_carrier: bool,
     loopback: bool,
     mtu: u32,
     /// For a VLAN device, the device below it.
@@ -103,9 +123,9 @@ pub(crate) struct Stack {
     /// Names of devices that are configured to have a wire.
     wires: Vec<String>,
     addrs: HashMap<IpAddr, u32>,
-    hops: HashMap<(IpAddr, IpAddr), Result<NextHop, Reason>>,
-    /// The cache was full and cleared once, so it does not contain all devices in use.
-    hops_partial: bool,
+    hops: HashMap<Route, Result<NextHop, Reason>>,
+    /// The devices to which a lookup has led.
+    used: HashSet<u32>,
     policies: Option<Policies>,
 }
 
@@ -132,6 +152,8 @@ const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_METRICS: u16 = 8;
 const RTA_VIA: u16 = 18;
+const RTA_IP_PROTO: u16 = 27;
+const UDP: u8 = 17;
 const RTAX_MTU: u16 = 2;
 const RTMSG_LEN: usize = 12;
 const IFINFO_LEN: usize = 16;
@@ -149,7 +171,7 @@ impl Stack {
             wires: wires.to_vec(),
             addrs: HashMap::new(),
             hops: HashMap::new(),
-            hops_partial: false,
+            used: HashSet::new(),
             policies: None,
         };
         stack.refresh()?;
@@ -190,22 +212,20 @@ impl Stack {
             }
         })?;
         let differs = |index: &u32| self.links.get(index) != links.get(index);
-        let in_use = |index: &u32| {
-            self.hops_partial || self.hops.values().flatten().any(|hop| hop.oif == *index)
-        };
         let changed: Vec<u32> = self.links.keys().copied().filter(|i| differs(i)).collect();
         let came = links.keys().any(|index| !self.links.contains_key(index));
         let changes = Changes {
-            all: addrs != self.addrs || changed.iter().any(in_use),
+            all: addrs != self.addrs || changed.iter().any(|index| self.used.contains(index)),
             devices: came || !changed.is_empty(),
             prefixes: Vec::new(),
         };
+        self.used.retain(|index| links.contains_key(index));
         self.links = links;
         self.addrs = addrs;
         Ok(changes)
     }
 
-    fn look_up(&mut self, src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason> {
+    fn look_up(&mut self, Route { src, dst, dscp }: Route) -> Result<NextHop, Reason> {
         // Policy rules may depend on the source. On a standby node the address is not ours yet, and
         // the kernel refuses a lookup with it.
         let src = self.addrs.contains_key(&src).then_some(src);
@@ -217,24 +237,21 @@ impl Stack {
         header[0] = u8::try_from(family).unwrap_or(0);
         header[1] = bits;
         header[2] = if src.is_some() { bits } else { 0 };
+        header[3] = dscp << 2;
         self.buf.message(libc::RTM_GETROUTE, NLM_F_REQUEST, seq, &header);
-        attr_ip(&mut self.buf, RTA_DST, dst);
+        self.buf.attr_ip(RTA_DST, dst);
         if let Some(src) = src {
-            attr_ip(&mut self.buf, RTA_SRC, src);
+            self.buf.attr_ip(RTA_SRC, src);
         }
+        self.buf.attr(RTA_IP_PROTO, &[UDP]);
         self.buf.finish();
-        self.requests.send(&self.buf).map_err(|_| Reason::NoRoute)?;
-        let mut answer = Err(Reason::NoRoute);
-        while let Ok(messages) = self.requests.recv() {
-            for message in messages.filter(|m| m.seq == seq) {
-                answer = match message.errno() {
-                    Some(libc::EACCES | libc::EINVAL) => Err(Reason::Blocked),
-                    Some(_) => Err(Reason::NoRoute),
-                    None => parse_hop(&message, dst),
-                };
-            }
-        }
-        let hop = answer?;
+        let hop = self.requests.ask(&self.buf, seq, |reply| match reply.errno() {
+            Some(libc::EACCES | libc::EINVAL) => Err(Reason::Blocked),
+            Some(_) => Err(Reason::NoRoute),
+            None => parse_hop(reply, dst),
+        });
+        let hop = hop.unwrap_or(Err(Reason::NoRoute))?;
+        self.used.insert(hop.oif);
         let link = self.links.get(&hop.oif).filter(|l| l.up).ok_or(Reason::DeviceDown)?;
         if link.loopback {
             return Err(Reason::LocalDestination);
@@ -255,17 +272,20 @@ impl Stack {
 }
 
 impl Network for Stack {
-    fn next_hop(&mut self, src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason> {
-        if let Some(known) = self.hops.get(&(src, dst)) {
+    fn next_hop(&mut self, route: Route) -> Result<NextHop, Reason> {
+        if let Some(known) = self.hops.get(&route) {
             return *known;
         }
-        let found = self.look_up(src, dst);
+        let found = self.look_up(route);
         if self.hops.len() >= HOPS_MAX {
             self.hops.clear();
-            self.hops_partial = true;
         }
-        self.hops.insert((src, dst), found);
+        self.hops.insert(route, found);
         found
+    }
+
+    fn forget_routes(&mut self) {
+        self.hops.clear();
     }
 
     fn device_of(&self, local: IpAddr) -> Option<(Device, u32)> {
@@ -323,7 +343,7 @@ impl Network for Stack {
         }
         changes.all |= changes.prefixes.len() > PREFIXES_MAX;
         if !changes.is_empty() {
-            self.hops.retain(|(_, dst), hop| hop.is_ok() && !changes.touch(*dst));
+            self.hops.retain(|route, hop| hop.is_ok() && !changes.touch(route.dst));
         }
         changes
     }
@@ -427,6 +447,7 @@ fn parse_link(message: &NlMsgView<'_>) -> Option<Link> {
             wire: attrs.find(IFLA_PARENT_DEV_BUS_NAME).is_some_and(|bus| bus.starts_with(b"pci")),
         },
         up: has(libc::IFF_UP),
+        has_carrier: has(libc::IFF_RUNNING),
         loopback: has(libc::IFF_LOOPBACK),
         mtu: attrs.find(IFLA_MTU).and_then(ne32)?,
         vlan_of: below,
@@ -450,13 +471,6 @@ fn parse_ip(raw: &[u8]) -> Option<IpAddr> {
         4 => <[u8; 4]>::try_from(raw).ok().map(IpAddr::from),
         16 => <[u8; 16]>::try_from(raw).ok().map(IpAddr::from),
         _ => None,
-    }
-}
-
-fn attr_ip(buf: &mut MsgBuf, kind: u16, ip: IpAddr) {
-    match ip {
-        IpAddr::V4(ip) => buf.attr(kind, &ip.octets()),
-        IpAddr::V6(ip) => buf.attr(kind, &ip.octets()),
     }
 }
 

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::backend::{Backend, Fault};
 use super::ebpf::{Ebpf, LoadError};
+use super::firewall::FlowCheck;
 use super::network::Stack;
 use super::nft::Nft;
 use super::relay::{Relay, Settings};
@@ -72,15 +73,14 @@ pub struct Opened {
 pub fn open(config: &KernelConfig) -> Opened {
     let report = Arc::new(Report::default());
     let (backend, reason) = choose(config);
-    let opened =
-        backend.map(|backend| match Stack::open(&config.wires).and_then(Stack::with_policies) {
-            Ok(stack) => Ok((backend, stack)),
-            Err(error) => {
-                Err(format!("{} needs routes and IPsec policies: {error}", backend.name()))
-            }
-        });
+    let opened = backend.map(|backend| match follow_host(config) {
+        Ok(host) => Ok((backend, host)),
+        Err(error) => {
+            Err(format!("{} needs routes, IPsec policies and rules: {error}", backend.name()))
+        }
+    });
     let (way, reason, ready) = match opened {
-        Some(Ok((backend, stack))) => (backend.name(), reason, Some((backend, stack))),
+        Some(Ok((backend, host))) => (backend.name(), reason, Some((backend, host))),
         Some(Err(reason)) => ("off", reason, None),
         None => ("off", reason, None),
     };
@@ -89,18 +89,24 @@ pub fn open(config: &KernelConfig) -> Opened {
         status.way = way;
         status.reason = reason;
     });
-    let offload = ready.map(|(backend, stack)| {
+    let offload = ready.map(|(backend, (stack, firewall))| {
         let settings = Settings {
             flows_max: usize::try_from(config.flows_max).unwrap_or(usize::MAX),
             devices: config.devices.clone(),
             audit_every: config.audit_every,
             check_every: Duration::from_secs(1),
+            review_every: Duration::from_secs(1),
             retry_after: Duration::from_secs(30),
         };
-        let relay = Relay::new(backend, Box::new(stack), settings, Arc::clone(&report));
+        let relay =
+            Relay::new(backend, Box::new(stack), Some(firewall), settings, Arc::clone(&report));
         Box::new(relay) as Box<dyn Offload>
     });
     Opened { offload, report }
+}
+
+fn follow_host(config: &KernelConfig) -> std::io::Result<(Stack, FlowCheck)> {
+    Ok((Stack::open(&config.wires)?.with_policies()?, FlowCheck::start()?))
 }
 
 /// The first kernel relay that works, with the reason for the choice.

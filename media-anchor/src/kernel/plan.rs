@@ -51,11 +51,17 @@ pub enum Reason {
     Down,
     #[error("an IPsec policy covers it")]
     Ipsec,
+    #[error("a firewall rule may drop or change its packets, or must see each of them")]
+    Firewall,
+    #[error("a firewall rule marks its packets")]
+    Mark,
+    #[error("this host translates its addresses")]
+    Nat,
 }
 
 impl Reason {
     /// All reasons, in the order of the counters.
-    pub const ALL: [Reason; 14] = [
+    pub const ALL: [Reason; 17] = [
         Reason::Family,
         Reason::Address,
         Reason::NoRoute,
@@ -70,6 +76,9 @@ impl Reason {
         Reason::Refused,
         Reason::Down,
         Reason::Ipsec,
+        Reason::Firewall,
+        Reason::Mark,
+        Reason::Nat,
     ];
 
     /// The label in metrics.
@@ -89,6 +98,9 @@ impl Reason {
             Reason::Refused => "refused",
             Reason::Down => "down",
             Reason::Ipsec => "ipsec",
+            Reason::Firewall => "firewall",
+            Reason::Mark => "mark",
+            Reason::Nat => "nat",
         }
     }
 
@@ -106,8 +118,10 @@ impl Reason {
             | Reason::GatewayFamily
             | Reason::DeviceDown
             | Reason::DeviceKind
-            | Reason::Mtu
             | Reason::Ipsec => UserspaceReason::NoRoute,
+            Reason::Mtu => UserspaceReason::Mtu,
+            Reason::Firewall | Reason::Mark => UserspaceReason::Firewall,
+            Reason::Nat => UserspaceReason::Nat,
             Reason::Full => UserspaceReason::Full,
             Reason::Down => UserspaceReason::Off,
             Reason::Address | Reason::KeyTaken | Reason::Refused => UserspaceReason::Refused,

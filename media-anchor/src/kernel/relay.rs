@@ -12,11 +12,13 @@ use hashbrown::{HashMap, HashSet};
 use super::apply::{Applier, Tx, TxDone};
 use super::backend::{Backend, Device, Fault, Op};
 use super::element::{Counters, Element, Key};
-use super::network::Network;
+use super::firewall::FlowCheck;
+use super::network::{Network, Route};
 use super::plan::{self, Reason};
 use super::report::{Report, Totals};
 use crate::offload::{
-    Copies, Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, Offload,
+    Copies, Firewall, Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, MediaPorts,
+    Offload,
 };
 
 /// Limits and periods.
@@ -30,8 +32,28 @@ pub(crate) struct Settings {
     pub(crate) audit_every: Duration,
     /// The period in which the existence of the table is checked.
     pub(crate) check_every: Duration,
+    /// The period in which the route and the rules of each flow are checked.
+    pub(crate) review_every: Duration,
     /// Time before a lost kernel relay is tried again.
     pub(crate) retry_after: Duration,
+}
+
+/// The flows that the current round of `review.rs` has yet to check.
+pub(super) struct Round {
+    pub(super) began: Instant,
+    pub(super) flows: Vec<FlowId>,
+}
+
+/// The generation of the rules, and the indexes of both devices, for which a verdict holds.
+pub(super) type Basis = (u64, [Option<u32>; 2]);
+
+/// The state of the firewall's verdict on an installed flow.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Checked {
+    /// `None` for a flow that was taken over, until its first review.
+    pub(super) basis: Option<Basis>,
+    /// The number of rounds in which connection tracking was asked about the flow.
+    pub(super) nat_rounds: u8,
 }
 
 /// A flow in the kernel.
@@ -42,6 +64,7 @@ pub(super) struct Installed {
     pub(super) carried: Counters,
     /// The last reading of the current element.
     pub(super) last: Counters,
+    pub(super) checked: Checked,
 }
 
 impl Installed {
@@ -69,6 +92,9 @@ impl Installed {
 pub(crate) struct Relay {
     pub(super) backend: Box<dyn Backend>,
     pub(super) network: Box<dyn Network>,
+    /// `None` only in tests without a kernel.
+    pub(super) firewall: Option<FlowCheck>,
+    pub(super) round: Round,
     pub(super) applier: Applier,
     pub(super) settings: Settings,
     pub(super) flows: HashMap<FlowId, Installed>,
@@ -107,6 +133,7 @@ impl Relay {
     pub(crate) fn new(
         backend: Box<dyn Backend>,
         network: Box<dyn Network>,
+        firewall: Option<FlowCheck>,
         settings: Settings,
         report: Arc<Report>,
     ) -> Self {
@@ -115,6 +142,8 @@ impl Relay {
         let mut relay = Relay {
             backend,
             network,
+            firewall,
+            round: Round { began: now, flows: Vec::new() },
             applier: Applier::default(),
             settings,
             flows: HashMap::new(),
@@ -145,11 +174,16 @@ impl Relay {
         if self.network.has_policy(flow) {
             return Err(Reason::Ipsec);
         }
-        let (src, dst) = (flow.leaves.src.ip().to_canonical(), flow.leaves.dst.ip().to_canonical());
-        let hop = self.network.next_hop(src, dst)?;
+        let hop = self.network.next_hop(Route::new(flow.leaves.src, flow.leaves.dst, flow.dscp))?;
         // On a standby node, the address has no device yet. The configured devices and those of the
         // other direction are attached already.
-        let ingress = self.network.device_of(flow.arrives.dst.ip().to_canonical());
+        let ingress = match self.network.device_of(flow.arrives.dst.ip().to_canonical()) {
+            // An address on the loopback device (anycast, BGP) receives through another device.
+            Some((device, mtu)) if !device.ethernet => {
+                self.device_to_sender(flow).or(Some((device, mtu)))
+            }
+            ingress => ingress,
+        };
         let ingress_mtu = ingress.as_ref().map(|(_, mtu)| *mtu);
         let limit = if self.backend.checks_length() { None } else { ingress_mtu };
         let element = plan::element(flow, hop, limit)?;
@@ -216,6 +250,7 @@ impl Relay {
             }
             let mut ours = self.forget(id)?;
             ours.flow = *flow;
+            ours.checked = Checked::default();
             self.by_key.insert(ours.element.key, flow.id);
             self.flows.insert(flow.id, ours);
             self.totals.promoted += 1;
@@ -244,7 +279,11 @@ impl Relay {
         let taken = owner.is_some_and(|id| !staged.removing.contains(id))
             || staged.keys.contains(&element.key);
         let living = self.flows.contains_key(&flow.id) && !staged.removing.contains(&flow.id);
-        if taken || living { Err(Reason::KeyTaken) } else { Ok(element) }
+        if taken || living {
+            return Err(Reason::KeyTaken);
+        }
+        self.admit(flow, &element)?;
+        Ok(element)
     }
 
     pub(super) fn refuse(&mut self, id: FlowId, reason: Reason) -> FlowOutcome {
@@ -296,8 +335,13 @@ impl Relay {
             return self.refuse(flow.id, reason_of(*fault));
         }
         let id = flow.id;
-        let installed =
-            Installed { flow, element, carried: Counters::default(), last: Counters::default() };
+        let installed = Installed {
+            flow,
+            element,
+            carried: Counters::default(),
+            last: Counters::default(),
+            checked: self.admitted(&flow, &element),
+        };
         self.by_key.insert(element.key, id);
         self.flows.insert(id, installed);
         self.standing_by += u64::from(id.is_standby());
@@ -335,7 +379,9 @@ impl Relay {
         devices.sort();
         let flows = u64::try_from(self.flows.len()).unwrap_or(u64::MAX);
         let missing = self.applier.repairs.missing;
+        let obstacle = self.firewall.as_ref().and_then(FlowCheck::obstacle).map(str::to_owned);
         self.report.update(|status| {
+            status.obstacle = obstacle;
             status.devices = devices;
             status.flows = flows;
             status.standby = self.standing_by;
@@ -422,7 +468,19 @@ impl Offload for Relay {
     }
 
     fn intakes(&mut self, threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
-        self.backend.intakes(threads)
+        let intakes = self.backend.intakes(threads);
+        self.report.update(|status| status.intake_error = intakes.as_ref().err().cloned());
+        intakes
+    }
+
+    fn firewall(&self) -> Option<Arc<dyn Firewall>> {
+        self.firewall.as_ref().map(FlowCheck::firewall)
+    }
+
+    fn prepare(&mut self, ports: &[MediaPorts]) {
+        for (device, _) in ports.iter().filter_map(|ports| self.network.device_of(ports.address)) {
+            self.backend.prepare(&device);
+        }
     }
 
     fn apply(&mut self, changes: &[FlowChange], outcomes: &mut Vec<FlowOutcome>) {

@@ -13,6 +13,10 @@ pub struct KernelStatus {
     pub way: &'static str,
     /// The reason for this choice, as a sentence for operators.
     pub reason: String,
+    /// The reason for which the host's rules have lately kept a flow in userspace.
+    pub obstacle: Option<String>,
+    /// The reason why relay threads that wanted the bypass get no packets from the kernel relay.
+    pub intake_error: Option<String>,
     /// The attached devices, whose incoming packets are looked up.
     pub devices: Vec<String>,
     /// Number of flows in the kernel. A flow is one direction of one component.

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::backend::{Backend, CommitError, Device, Fault, Op};
 use super::element::{Action, Counters, Element, Key};
-use super::network::{Changes, Network, Prefix};
+use super::network::{Changes, Network, Prefix, Route};
 use super::plan::{self, NextHop, Reason};
 use super::relay::{Relay, Settings};
 use super::report::Report;
@@ -148,7 +148,9 @@ impl Backend for Fake {
 }
 
 impl Network for Fake {
-    fn next_hop(&mut self, _src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason> {
+    fn forget_routes(&mut self) {}
+
+    fn next_hop(&mut self, Route { dst, .. }: Route) -> Result<NextHop, Reason> {
         let direct = Ok(NextHop { oif: 7, via: dst, mtu: 1500 });
         self.world().hops.get(&dst).copied().unwrap_or(direct)
     }
@@ -183,10 +185,11 @@ fn relay(flows_max: usize) -> (Relay, Fake, Arc<Report>) {
         devices: Vec::new(),
         audit_every: Duration::ZERO,
         check_every: Duration::ZERO,
+        review_every: Duration::from_secs(3_600),
         retry_after: Duration::ZERO,
     };
     let relay =
-        Relay::new(Box::new(fake.clone()), Box::new(fake.clone()), settings, report.clone());
+        Relay::new(Box::new(fake.clone()), Box::new(fake.clone()), None, settings, report.clone());
     (relay, fake, report)
 }
 
@@ -386,6 +389,18 @@ fn elements_of_no_flow_are_deleted_by_the_audit() {
     fake.world().table.remove(&key(1));
     relay.counters(&[flow(1).id], &mut Vec::new());
     assert_eq!(fake.world().table.len(), 2);
+}
+
+#[test]
+fn the_review_follows_a_path_mtu_of_which_the_kernel_gives_no_notice() {
+    let (mut relay, fake, _) = relay(1000);
+    install(&mut relay, 0..1);
+    let dst = flow(0).leaves.dst.ip();
+    fake.world().hops.insert(dst, Ok(NextHop { oif: 7, via: dst, mtu: 1400 }));
+    relay.review(relay.round.began);
+    assert_eq!(fake.world().table[&key(0)].0.mtu, 1500);
+    relay.review(relay.round.began + relay.settings.review_every);
+    assert_eq!(fake.world().table[&key(0)].0.mtu, 1400);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
 use parking_lot::Mutex;
 use sockets::Ports;
 
-use crate::kernel::{LoadError, refused};
+use crate::kernel::{LoadError, refused, rejected};
 
 pub(crate) use sockets::{PRIORITY, RawSockets, SteeredSockets};
 
@@ -79,7 +79,7 @@ impl Steering {
         })?;
         let mut ebpf = EbpfLoader::new().btf(None).load(OBJECT).map_err(|error| refused(&error))?;
         // The loaded program keeps the maps alive.
-        program(&mut ebpf)?.load().map_err(|error| refused(&error))?;
+        program(&mut ebpf)?.load().map_err(|error| rejected(PROGRAM, &error))?;
         let sockets = ebpf.take_map("sockets").ok_or(LoadError::Incomplete)?;
         let mut sockets = SockMap::try_from(sockets).map_err(|error| refused(&error))?;
         for (thread, steered) in (0u32..).step_by(2).zip(&per_thread) {

@@ -1,7 +1,7 @@
 //! Tests of media that userspace relays past the network stack: it looks as it did through the stack,
 //! and obeys the firewall, the fence, routes and neighbours.
 
-mod bed;
+pub(crate) mod bed;
 mod both_paths;
 mod firewall;
 

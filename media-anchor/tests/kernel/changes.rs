@@ -309,7 +309,7 @@ fn an_egress_with_a_smaller_mtu_gets_no_overlong_packet() {
         let [towards_b, _] = call.flows();
         let outcome = apply(offload, &[FlowChange::Install(towards_b)]);
         if offload.name() == "nftables" {
-            assert_eq!(outcome, [FlowOutcome::Refused(towards_b.id, UserspaceReason::NoRoute)]);
+            assert_eq!(outcome, [FlowOutcome::Refused(towards_b.id, UserspaceReason::Mtu)]);
             return;
         }
         assert_eq!(outcome, [FlowOutcome::Installed(towards_b.id)]);
@@ -445,4 +445,22 @@ pub(crate) fn drop_capabilities() {
     // changes the calling thread alone.
     let result = unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), none.as_ptr()) };
     assert_eq!(result, 0);
+}
+
+#[test]
+fn a_media_address_on_the_loopback_device_is_relayed_by_the_kernel() {
+    if !available("a_media_address_on_the_loopback_device") {
+        return;
+    }
+    for way in [KernelMode::Ebpf, KernelMode::Nftables] {
+        let net = Net::new();
+        net.sbc.ip("addr add 10.9.9.9/32 dev lo");
+        let call = Call::between(&net, 1, "10.1.0.2", "10.9.9.9", "10.9.9.9", "10.2.0.2");
+        net.sbc.run(|| {
+            let Some((mut offload, _)) = opened(way, "anycast") else { return };
+            call.install(offload.as_mut());
+            assert_eq!(call.a_to_b(b"there").0, b"there");
+            assert_eq!(call.b_to_a(b"back").0, b"back");
+        });
+    }
 }

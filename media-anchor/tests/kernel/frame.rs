@@ -53,6 +53,16 @@ impl Tap {
         assert_eq!(sent, frame.len());
     }
 
+    /// The UDP datagrams that wait.
+    pub(crate) fn drain(&self) -> Vec<Packet> {
+        let mut packets = Vec::new();
+        let mut buf = [0; 4096];
+        while let Ok(len) = recv(self.fd.as_raw_fd(), &mut buf, MsgFlags::MSG_DONTWAIT) {
+            packets.extend(Packet::parse(&buf[..len]));
+        }
+        packets
+    }
+
     /// The next UDP datagram to `port`. `None` after two seconds.
     pub(crate) fn next_udp(&self, port: u16) -> Option<Packet> {
         let until = std::time::Instant::now() + Duration::from_secs(2);

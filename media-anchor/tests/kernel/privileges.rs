@@ -13,6 +13,7 @@ use media_anchor::offload::{Flow, FlowChange, FlowOutcome};
 use media_anchor::{MediaAnchor, Side};
 use sbc_skip::skip;
 
+use crate::anchored::interface;
 use crate::call::{Call, addr, apply, flow, has_legacy_iptables, waits};
 use crate::netns::{Net, available};
 
@@ -56,7 +57,8 @@ fn ask() {
 fn ask_for_bypass() {
     if std::env::var_os(CHILD).is_some() {
         let opened = open(&KernelConfig::default());
-        let anchor = MediaAnchor::start(Config::new(Vec::new()), opened.offload).expect("starts");
+        let config = Config::new(vec![interface(0, "10.1.0.1")]);
+        let anchor = MediaAnchor::start(config, opened.offload).expect("starts");
         let (kernel, path) = (opened.report.status(), anchor.userspace_path());
         println!("WAY {} {} {}; {}", kernel.way, path.way, path.reason, kernel.reason);
     }
@@ -106,7 +108,7 @@ fn an_ordinary_user_with_cap_net_admin_relays_by_nftables() {
 }
 
 /// The verifier may refuse the eBPF relay without CAP_PERFMON. Only root may list the tables of
-/// iptables-legacy, so an ordinary user may not know whether they have rules.
+/// iptables-legacy, so an ordinary user finds them only if they are modules.
 #[test]
 fn an_ordinary_user_has_ebpf_with_cap_perfmon_and_never_bypasses_unknown_rules() {
     if !can_drop_privileges("an_ordinary_user_has_ebpf") {
@@ -126,15 +128,21 @@ fn an_ordinary_user_has_ebpf_with_cap_perfmon_and_never_bypasses_unknown_rules()
         net.sbc.cmd(&words[0], &args)
     };
     let said = ask("");
-    let is_refused = said.contains("WAY nftables stack the kernel relay is not eBPF");
+    let is_refused = said.contains("WAY nftables stack") && said.contains("without CAP_PERFMON");
     assert!(is_refused || said.contains("WAY ebpf"), "{said}");
     let said = ask(",+perfmon");
     let is_unknown = said.contains("WAY ebpf stack the rules of ip");
     assert!(is_unknown || said.contains("WAY ebpf bypass"), "{said}");
     if has_legacy_iptables("an_ordinary_user_has_ebpf") {
-        net.sbc.cmd("iptables-legacy", &["-w", "-A", "INPUT", "-j", "ACCEPT"]);
+        net.sbc.cmd("iptables-legacy", &["-w", "-A", "INPUT", "-m", "limit", "-j", "ACCEPT"]);
         let said = ask(",+perfmon");
-        assert!(said.contains("WAY ebpf stack the rules of iptables-legacy cannot be"), "{said}");
+        let is_module = std::path::Path::new("/sys/module/ip_tables/holders").exists();
+        let reason = if is_module {
+            "the chain \"INPUT\""
+        } else {
+            "the rules of iptables-legacy cannot be"
+        };
+        assert!(said.contains(&format!("WAY ebpf stack {reason}")), "{said}");
     }
 }
 

@@ -213,6 +213,12 @@ kinds! {
     /// - `disk of DIRECTORY:` …: that disk has lost data within the last hour, which the node
     ///   [writes again](membership.md#disks)
     Disk = "disk", "SbcAlarm";
+    /// The kernel relay that the configuration asks for does not work.
+    ///
+    /// - `kernel relay:` …: `media.kernel` names [a method](kernel-relay.md#methods) that does not
+    ///   work on this host, so userspace relays all media
+    /// - `kernel bypass:` …: `media.kernel` is `"ebpf"`, but the program of the bypass does not load
+    KernelRelay = "kernel-relay", "SbcAlarm";
 }
 
 impl AlarmKind {

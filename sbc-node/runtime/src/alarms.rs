@@ -189,6 +189,7 @@ impl Evidence {
             | AlarmKind::Shard
             | AlarmKind::Task
             | AlarmKind::Clock
+            | AlarmKind::KernelRelay
             | AlarmKind::Disk => false,
             // The service itself knows: `Component::is_undecided`.
             AlarmKind::Service => false,

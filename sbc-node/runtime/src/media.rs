@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use media_anchor::{MediaAnchor, kernel};
+use media_anchor::MediaAnchor;
+use media_anchor::kernel::{self, KernelMode};
 use media_crypto::dtls::Identity;
 use rand::Rng;
 use sbc_base::alarm::{Alarm, AlarmKind};
@@ -73,13 +74,36 @@ pub fn kernel(node: &mut Assembly) -> anyhow::Result<()> {
         devices: kernel_devices(config),
         ..kernel::KernelConfig::default()
     });
-    if config.kernel == kernel::KernelMode::Required && opened.offload.is_none() {
+    if config.kernel == KernelMode::Required && opened.offload.is_none() {
         anyhow::bail!("media.kernel is required: {}", opened.report.status().reason);
     }
+    node.add(KernelAlarms { mode: config.kernel, report: Arc::clone(&opened.report) });
     node.metrics.register(KernelMetrics(Arc::clone(&opened.report)));
     node.put(Arc::clone(&opened.report));
     node.put(opened);
     Ok(())
+}
+
+/// Raises an alarm while the kernel relay is not the one that the operator has asked for.
+struct KernelAlarms {
+    mode: KernelMode,
+    report: Arc<kernel::Report>,
+}
+
+impl Component for KernelAlarms {
+    fn alarms(&self) -> Vec<Alarm> {
+        Vec::from_iter(kernel_alarm(self.mode, self.report.status()))
+    }
+}
+
+fn kernel_alarm(mode: KernelMode, status: kernel::KernelStatus) -> Option<Alarm> {
+    let (subject, problem) = match mode {
+        KernelMode::Auto | KernelMode::Off => return None,
+        _ if status.way == "off" => ("kernel relay", status.reason),
+        KernelMode::Ebpf => ("kernel bypass", status.intake_error?),
+        KernelMode::Nftables | KernelMode::Required => return None,
+    };
+    Some(Alarm::new(AlarmKind::KernelRelay, subject, problem))
 }
 
 /// The devices to which the kernel relay is attached at the start: the configured ones, and those
@@ -95,4 +119,25 @@ fn kernel_devices(config: &Config) -> Vec<String> {
     devices.sort();
     devices.dedup();
     devices
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_kernel_relay_that_the_operator_has_asked_for_raises_an_alarm() {
+        let alarm = |mode, way, intake_error: Option<&str>| {
+            let (reason, intake_error) = ("rejected".to_owned(), intake_error.map(str::to_owned));
+            let status = kernel::KernelStatus { way, reason, intake_error, ..Default::default() };
+            kernel_alarm(mode, status).map(|alarm| alarm.text)
+        };
+        for mode in [KernelMode::Ebpf, KernelMode::Nftables, KernelMode::Required] {
+            assert_eq!(alarm(mode, "off", None).unwrap(), "kernel relay: rejected");
+        }
+        assert_eq!(alarm(KernelMode::Ebpf, "ebpf", Some("no")).unwrap(), "kernel bypass: no");
+        assert_eq!(alarm(KernelMode::Ebpf, "ebpf", None), None);
+        assert_eq!(alarm(KernelMode::Nftables, "nftables", Some("not eBPF")), None);
+        assert_eq!(alarm(KernelMode::Auto, "off", None), None);
+    }
 }

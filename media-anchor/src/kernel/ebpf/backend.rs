@@ -2,7 +2,6 @@
 //!
 //! `relay.bpf.c` contains the program. The layouts in this file must match its structures.
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -19,11 +18,12 @@ use super::super::backend::{Backend, CommitError, Device, Fault, Op};
 use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
 use super::audio::{self, AUDIO};
 use super::intake::Intakes;
+use super::load_error::{LoadError, errno_of, refused, rejected};
 use super::map::Map;
 use super::ring::Ring;
 use crate::offload::{Copies, Intake};
 
-static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/relay.bpf.o"));
+pub(super) static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/relay.bpf.o"));
 
 /// Name of the program in the object file, and of its filter on kernels before 6.6.
 pub(crate) const PROGRAM: &str = "sbc_relay";
@@ -32,17 +32,6 @@ const LISTED: usize = 512;
 
 const VALUE4: usize = 16 + QUAD4 + 4 + 4 + 4 + AUDIO;
 const VALUE6: usize = 16 + QUAD6 + 4 + 16 + 8 + AUDIO;
-
-/// The reason why the program cannot be used, as shown in the status.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
-    #[error("its object lacks a program or a map")]
-    Incomplete,
-    #[error("not permitted (CAP_BPF and CAP_NET_ADMIN)")]
-    Permission,
-    #[error("{0}")]
-    Refused(String),
-}
 
 /// The loaded program with its maps and links.
 struct Loaded {
@@ -106,13 +95,7 @@ fn load(size: u32, ring: &Ring) -> Result<Loaded, LoadError> {
         .ok_or(LoadError::Incomplete)?
         .try_into()
         .map_err(|error: ProgramError| refused(&error))?;
-    program.load().map_err(|error| match errno_of(&error) {
-        Some(Errno::EACCES) => LoadError::Refused(format!(
-            "the verifier refuses it, as it does without CAP_PERFMON: {}",
-            refused(&error)
-        )),
-        _ => refused(&error),
-    })?;
+    program.load().map_err(|error| rejected(PROGRAM, &error))?;
     let m4 = Map::new(descriptor(&mut ebpf, "m4")?);
     let m6 = Map::new(descriptor(&mut ebpf, "m6")?);
     ring.replace(ebpf.take_map("copies").ok_or(LoadError::Incomplete)?);
@@ -128,37 +111,6 @@ fn descriptor(ebpf: &mut aya::Ebpf, name: &str) -> Result<std::os::fd::OwnedFd, 
     };
     let data: MapData = data;
     data.fd().as_fd().try_clone_to_owned().map_err(|error| refused(&error))
-}
-
-/// The errno of the kernel error that caused `error`, if any.
-fn errno_of(error: &(dyn Error + 'static)) -> Option<Errno> {
-    let mut at = Some(error);
-    while let Some(error) = at {
-        if let Some(io) = error.downcast_ref::<std::io::Error>()
-            && let Some(raw) = io.raw_os_error()
-        {
-            return Some(Errno::from_raw(raw));
-        }
-        at = error.source();
-    }
-    None
-}
-
-/// Converts an error of the loader or the kernel.
-pub(crate) fn refused(error: &(dyn Error + 'static)) -> LoadError {
-    match errno_of(error) {
-        // EACCES comes from the verifier, not from missing permissions.
-        Some(Errno::EPERM) => LoadError::Permission,
-        _ => {
-            let mut text = error.to_string();
-            let mut at = error.source();
-            while let Some(source) = at {
-                text = format!("{text}: {source}");
-                at = source.source();
-            }
-            LoadError::Refused(text.chars().take(300).collect())
-        }
-    }
 }
 
 fn fault(errno: Errno) -> Fault {
@@ -307,14 +259,23 @@ impl Backend for Ebpf {
         self.loaded = Some(load(self.size, &self.ring).map_err(|error| {
             tracing::warn!(%error, "eBPF program can't be loaded");
             match error {
-                LoadError::Permission => Fault::Permission,
-                LoadError::Incomplete | LoadError::Refused(_) => Fault::Unsupported(Errno::EINVAL),
+                LoadError::Permission | LoadError::NoPerfmon => Fault::Permission,
+                LoadError::Incomplete | LoadError::Rejected { .. } | LoadError::Refused(_) => {
+                    Fault::Unsupported(Errno::EINVAL)
+                }
             }
         })?);
         if let Err(error) = self.join_intake() {
             tracing::warn!(%error, "userspace receives all its media through sockets");
         }
         Ok(())
+    }
+
+    fn prepare(&mut self, device: &Device) {
+        // While the kernel adds the qdisc, the device drops all outgoing packets.
+        if device.ethernet && before_tcx() {
+            add_qdisc(&device.name);
+        }
     }
 
     fn attach(&mut self, device: &Device) -> Result<(), Fault> {
@@ -456,11 +417,16 @@ fn before_tcx() -> bool {
     KernelVersion::current().is_ok_and(|version| version < KernelVersion::new(6, 6, 0))
 }
 
-/// Adds the clsact qdisc if it is missing, and detaches the filter of a former process.
-fn prepare_filter(device: &str) {
+/// Adds the clsact qdisc if it is missing.
+fn add_qdisc(device: &str) {
     if let Err(error) = tc::qdisc_add_clsact(device) {
         tracing::debug!(device, %error, "clsact not added (it may be there)");
     }
+}
+
+/// Makes room for our filter, and detaches the filter of a former process.
+fn prepare_filter(device: &str) {
+    add_qdisc(device);
     if let Err(error) = tc::qdisc_detach_program(device, TcAttachType::Ingress, PROGRAM) {
         tracing::debug!(device, %error, "no filter of a former process");
     }

@@ -15,10 +15,12 @@ use hashbrown::HashSet;
 use parking_lot::Mutex;
 
 use super::clock::KernelClock;
-use super::{LoadError, refused};
+use super::load_error::{LoadError, refused, rejected};
 use crate::offload::{Intake, Tuple};
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/intake.bpf.o"));
+
+const PROGRAM: &str = "sbc_intake";
 
 /// Holds 8,192 audio packets: 80 ms of 1,000 calls.
 const RING_BYTES: u32 = 2 << 20;
@@ -48,10 +50,10 @@ struct ThreadIntake {
 impl Intakes {
     pub(super) fn load(threads: usize) -> Result<(Intakes, Vec<Box<dyn Intake>>), LoadError> {
         let mut ebpf = EbpfLoader::new().btf(None).load(OBJECT).map_err(|error| refused(&error))?;
-        let program = ebpf.program_mut("sbc_intake").ok_or(LoadError::Incomplete)?;
+        let program = ebpf.program_mut(PROGRAM).ok_or(LoadError::Incomplete)?;
         let program: &mut SchedClassifier =
             program.try_into().map_err(|error: ProgramError| refused(&error))?;
-        program.load().map_err(|error| refused(&error))?;
+        program.load().map_err(|error| rejected(PROGRAM, &error))?;
         let program = program.fd().map_err(|error| refused(&error))?;
         let program = program.try_clone().map_err(|error| refused(&error))?;
         let rings = ebpf.take_map("rings").ok_or(LoadError::Incomplete)?;

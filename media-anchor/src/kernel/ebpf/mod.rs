@@ -2,7 +2,8 @@
 //! family.
 //!
 //! ```text
-//! relay.bpf.c  the program, compiled by build.rs
+//! relay.bpf.c  the program, compiled by build.rs; common.bpf.h has what it shares with intake.bpf.c
+//! load_error.rs   the reasons why a program does not load
 //! map.rs       access to the maps by bpf(2)
 //! audio.rs     the part of an element that is for RTP with audio
 //! clock.rs     the times that the program writes
@@ -17,7 +18,9 @@ mod audio;
 mod backend;
 mod clock;
 mod intake;
+mod load_error;
 mod map;
 mod ring;
 
-pub(crate) use backend::{Ebpf, LoadError, PROGRAM, refused};
+pub(crate) use backend::{Ebpf, PROGRAM};
+pub(crate) use load_error::{LoadError, refused, rejected};

@@ -1,7 +1,7 @@
-//! Finds the rules of iptables-legacy and ip6tables-legacy that packets in the bypass would skip.
+//! Reads the tables of iptables-legacy and ip6tables-legacy into a [`Ruleset`].
 //!
-//! A question about a table creates that table, and loads its module. So only tables that are known to
-//! exist are read.
+//! A question about a table creates that table, and loads its module. So only tables that exist are
+//! read, or, where the node may not list them, those whose modules are loaded.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -10,7 +10,8 @@ use std::path::Path;
 use socket2::{Domain, Socket, Type};
 
 use super::super::netlink::ne32;
-use super::BypassObstacle;
+use super::legacy_table::{IPV4, IPV6, Layout, Table};
+use super::ruleset::{Ruleset, Unseen};
 
 /// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`. IPv6 has the same numbers.
 const GET_INFO: libc::c_int = 64;
@@ -27,112 +28,89 @@ const INFO_LEN: usize = 84;
 const ASKED_LEN: usize = 32;
 const ENTRIES: usize = 40;
 const ENTRIES_MAX: usize = 16 << 20;
-/// The offset of the verdict in `struct xt_standard_target`, and its value for ACCEPT.
-const VERDICT: usize = 32;
-const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
-
-/// PREROUTING, INPUT, OUTPUT and POSTROUTING.
-const SKIPPED_HOOKS: [usize; 4] = [0, 1, 3, 4];
+const HOOKS: u32 = 5;
 
 struct Family {
-    program: &'static str,
+    layout: Layout,
     module: &'static str,
     /// The beginning of the names of the modules that have one table each.
     table_modules: &'static str,
     domain: Domain,
     level: libc::c_int,
-    /// The size of `struct ipt_entry`. In a policy, the target follows it.
-    entry_len: usize,
 }
 
 const FAMILIES: [Family; 2] = [
     Family {
-        program: "iptables-legacy",
+        layout: IPV4,
         module: "ip_tables",
         table_modules: "iptable_",
         domain: Domain::IPV4,
         level: libc::IPPROTO_IP,
-        entry_len: 112,
     },
     Family {
-        program: "ip6tables-legacy",
+        layout: IPV6,
         module: "ip6_tables",
         table_modules: "ip6table_",
         domain: Domain::IPV6,
         level: libc::IPPROTO_IPV6,
-        entry_len: 168,
     },
 ];
 
-/// Reads the tables of the calling thread's network namespace.
-pub(super) fn check() -> Result<(), BypassObstacle> {
+/// Adds the tables of the calling thread's network namespace.
+pub(super) fn read(ruleset: &mut Ruleset) -> Result<(), Unseen> {
     for family in &FAMILIES {
-        let unknown = |error| BypassObstacle::unknown(family.program, &error);
-        for table in family.tables().map_err(unknown)?.lines() {
-            if family.has_rules(table).map_err(unknown)? {
-                return Err(BypassObstacle::Legacy {
-                    program: family.program,
-                    table: table.to_owned(),
-                });
-            }
+        let unreadable = |error| Unseen::unreadable(family.layout.program, &error);
+        for table in family.tables().map_err(unreadable)? {
+            family.read_table(&table, ruleset).map_err(unreadable)?;
         }
     }
     Ok(())
 }
 
 impl Family {
-    /// The names of the tables, one in each line.
-    fn tables(&self) -> io::Result<String> {
+    /// The names of the tables.
+    fn tables(&self) -> io::Result<Vec<String>> {
         let net = Path::new("/proc/thread-self/net");
-        std::fs::read_to_string(net.join(format!("{}_names", self.module))).or_else(|error| {
-            let has_none = match error.kind() {
-                // The module is not loaded.
-                io::ErrorKind::NotFound => net.exists(),
-                // Only root may read the names, and systemd loads `ip_tables` on every machine.
-                _ => self.lacks_table_modules(Path::new("/sys/module")),
-            };
-            if has_none { Ok(String::new()) } else { Err(error) }
-        })
+        match std::fs::read_to_string(net.join(format!("{}_names", self.module))) {
+            Ok(names) => Ok(names.lines().map(str::to_owned).collect()),
+            // The module is not loaded.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && net.exists() => Ok(Vec::new()),
+            // Only root may read the names.
+            Err(error) => self.loaded_tables(Path::new("/sys/module")).ok_or(error),
+        }
     }
 
-    /// Whether the machine has certainly loaded no table. A module that is built in has no holders.
-    fn lacks_table_modules(&self, modules: &Path) -> bool {
-        let is_other = |holder: std::fs::DirEntry| {
-            !holder.file_name().to_string_lossy().starts_with(self.table_modules)
-        };
-        std::fs::read_dir(modules.join(self.module).join("holders"))
-            .is_ok_and(|mut holders| holders.all(|holder| holder.is_ok_and(is_other)))
+    /// The tables whose modules are loaded. `None` if the main module is built in, and so has no holders.
+    fn loaded_tables(&self, modules: &Path) -> Option<Vec<String>> {
+        let mut tables = Vec::new();
+        for holder in std::fs::read_dir(modules.join(self.module).join("holders")).ok()? {
+            let module = holder.ok()?.file_name();
+            tables.extend(module.to_str()?.strip_prefix(self.table_modules).map(str::to_owned));
+        }
+        tables.sort();
+        Some(tables)
     }
 
-    /// Whether a chain on a skipped hook has a rule or drops.
-    fn has_rules(&self, table: &str) -> io::Result<bool> {
+    fn read_table(&self, name: &str, ruleset: &mut Ruleset) -> io::Result<()> {
         let socket = Socket::new(self.domain, Type::DGRAM, None)?;
-        let info = self.get(&socket, GET_INFO, request(table, INFO_LEN))?;
-        let mut policies = Vec::new();
-        for hook in SKIPPED_HOOKS {
-            if word(&info, VALID_HOOKS)? & 1 << hook == 0 {
-                continue;
+        let info = self.get(&socket, GET_INFO, request(name, INFO_LEN))?;
+        let mut hooks = Vec::new();
+        for hook in 0..HOOKS {
+            if word(&info, VALID_HOOKS)? & 1 << hook != 0 {
+                let first = word(&info, FIRST_RULES + 4 * hook as usize)?;
+                let policy = word(&info, POLICIES + 4 * hook as usize)?;
+                hooks.push((hook, first as usize, policy as usize));
             }
-            let policy = word(&info, POLICIES + 4 * hook)?;
-            if word(&info, FIRST_RULES + 4 * hook)? != policy {
-                return Ok(true);
-            }
-            policies.push(policy as usize);
         }
         let len = word(&info, ENTRIES_LEN)?;
         if len as usize > ENTRIES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        let mut entries = request(table, ENTRIES + len as usize);
+        let mut entries = request(name, ENTRIES + len as usize);
         entries[ASKED_LEN..][..4].copy_from_slice(&len.to_ne_bytes());
         let entries = self.get(&socket, GET_ENTRIES, entries)?;
-        for policy in policies {
-            if word(&entries, ENTRIES + policy + self.entry_len + VERDICT)?.cast_signed() != ACCEPT
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let table = Table { name, hooks, entries: &entries[ENTRIES..] };
+        self.layout.decode(&table, ruleset).ok_or(io::ErrorKind::InvalidData.into())
     }
 
     /// The kernel reads its question from the value of the option, and writes the answer over it.
@@ -163,16 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_loadable_module_without_tables_proves_that_there_are_none() {
+    fn the_holders_of_a_loadable_module_name_the_tables() {
         let modules = tempfile::tempdir().unwrap();
-        for (folder, has_none) in [
-            ("ip_tables", false),
-            ("ip_tables/holders", true),
-            ("ip_tables/holders/ipt_SYNPROXY", true),
-            ("ip_tables/holders/iptable_filter", false),
+        for (folder, tables) in [
+            ("ip_tables", None),
+            ("ip_tables/holders", Some("")),
+            ("ip_tables/holders/ipt_SYNPROXY", Some("")),
+            ("ip_tables/holders/iptable_filter", Some("filter")),
         ] {
             std::fs::create_dir(modules.path().join(folder)).unwrap();
-            assert_eq!(FAMILIES[0].lacks_table_modules(modules.path()), has_none, "{folder}");
+            let found = FAMILIES[0].loaded_tables(modules.path()).map(|names| names.join(" "));
+            assert_eq!(found.as_deref(), tables, "{folder}");
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Lengths are filled in when a message or nest ends. The meaning of the messages is defined by the
 //! callers.
 
+use std::net::IpAddr;
+
 pub(crate) const NLM_F_REQUEST: u16 = 1;
 pub(crate) const NLM_F_ACK: u16 = 4;
 pub(crate) const NLM_F_ECHO: u16 = 8;
@@ -78,6 +80,13 @@ impl MsgBuf {
 
     pub(crate) fn attr_be32(&mut self, kind: u16, value: u32) {
         self.attr(kind, &value.to_be_bytes());
+    }
+
+    pub(crate) fn attr_ip(&mut self, kind: u16, ip: IpAddr) {
+        match ip {
+            IpAddr::V4(ip) => self.attr(kind, &ip.octets()),
+            IpAddr::V6(ip) => self.attr(kind, &ip.octets()),
+        }
     }
 
     pub(crate) fn nest(&mut self, kind: u16) -> Nest {

@@ -122,6 +122,21 @@ impl NetlinkSocket {
         }
     }
 
+    /// Sends a request with the number `seq` that has one reply, and returns what `read` makes of it.
+    pub(crate) fn ask<T>(
+        &mut self,
+        request: &MsgBuf,
+        seq: u32,
+        read: impl FnOnce(&NlMsgView<'_>) -> T,
+    ) -> Option<T> {
+        self.send(request).ok()?;
+        loop {
+            if let Some(reply) = self.recv().ok()?.find(|message| message.seq == seq) {
+                return Some(read(&reply));
+            }
+        }
+    }
+
     /// Asks for a listing, and passes each of its messages to `each`.
     pub(crate) fn dump(
         &mut self,

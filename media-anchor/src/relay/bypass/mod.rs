@@ -10,8 +10,8 @@
 //!      device ─▶ eBPF program ────────────▶ ring
 //! ```
 //!
-//! By default there are no clearances while a firewall has rules (`kernel/firewall/`). `peer.rs` has the
-//! rules of clearances, and `frame.rs` the headers. The engine judges each packet alike, whichever way
+//! By default there are no clearances while a firewall rule must see each packet (`kernel/firewall/`).
+//! `peer.rs` has the rules of clearances, and `frame.rs` the headers. The engine judges each packet alike, whichever way
 //! it took. `docs/internals/relay.md` gives the reasons.
 
 mod frame;
@@ -29,8 +29,8 @@ use socket2::{Domain, Socket, Type};
 
 use super::batch::{BATCH, Batch, HEADROOM, Received, Transmit, UDP_HEADER};
 use crate::engine::Token;
-use crate::kernel::{Firewall, RouteWatch, Silenced, silenced};
-use crate::offload::{Intake, Tuple};
+use crate::kernel::{RouteWatch, Silenced, silenced};
+use crate::offload::{Firewall, Intake, Tuple};
 use crate::steer::{PRIORITY, RawSockets, SteeredSockets};
 pub use frame::fuzz_frame;
 use frame::{HEADERS_MAX, Headers, Model};
@@ -86,7 +86,7 @@ struct ExpectedEcho {
 pub(crate) struct Bypass {
     intake: Box<dyn Intake>,
     /// `None` if the bypass does not depend on it.
-    firewall: Option<Arc<Firewall>>,
+    firewall: Option<Arc<dyn Firewall>>,
     is_in_use: bool,
     /// A packet socket. Its frames pass the device's qdisc, and tcpdump sees them.
     socket: Socket,
@@ -113,7 +113,7 @@ impl Bypass {
     pub(crate) fn open(
         intake: Box<dyn Intake>,
         sockets: &SteeredSockets,
-        firewall: Option<Arc<Firewall>>,
+        firewall: Option<Arc<dyn Firewall>>,
     ) -> io::Result<Bypass> {
         for v4 in [&sockets.v4, &sockets.raw.v4] {
             media_sockets::report_devices(v4, false)?;
@@ -145,7 +145,7 @@ impl Bypass {
         self.intake.as_fd()
     }
 
-    /// Ends all clearances if the firewall has got a rule. Call it before the ring is read.
+    /// Ends all clearances if a firewall rule forbids them. Call it before the ring is read.
     pub(super) fn obey_firewall(&mut self, now: Instant) {
         if !self.is_in_use || self.firewall.as_ref().is_none_or(|firewall| firewall.allows(now)) {
             return;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use media_anchor::config::{BypassMode, Config, Sound};
 use media_anchor::kernel::KernelMode;
 use media_anchor::offload::{
-    Copies, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, Offload,
+    Copies, Firewall, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, MediaPorts, Offload,
 };
 use media_anchor::{
     DropReason, EventSink, Handle, InterfaceId, MediaAnchor, Protection, SessionId, Side, SideSpec,
@@ -25,7 +25,7 @@ use crate::call::{opened, receive, waits};
 use crate::netns::{Net, available};
 
 /// Our addresses on sides A and B, and those of the peers.
-pub(super) const V4: [&str; 4] = ["10.1.0.1", "10.2.0.1", "10.1.0.2:5000", "10.2.0.2:6000"];
+pub(crate) const V4: [&str; 4] = ["10.1.0.1", "10.2.0.1", "10.1.0.2:5000", "10.2.0.2:6000"];
 pub(super) const V6: [&str; 4] = ["fd01::1", "fd02::1", "[fd01::2]:5000", "[fd02::2]:6000"];
 
 /// The length of an audio packet.
@@ -50,10 +50,10 @@ pub(super) fn sealed(sender: &mut Sender, plain: &[u8]) -> Vec<u8> {
     sealed
 }
 
-pub(super) struct Bed {
+pub(crate) struct Bed {
     pub(super) anchor: MediaAnchor,
     pub(super) handle: Handle,
-    pub(super) net: Net,
+    pub(crate) net: Net,
     pub(super) peers: [UdpSocket; 2],
     /// The anchor's address for each peer.
     pub(super) to: [SocketAddr; 2],
@@ -92,6 +92,14 @@ impl Offload for Slow {
         Ok(self.0.intakes(threads).expect("the intake works wherever the eBPF relay does"))
     }
 
+    fn firewall(&self) -> Option<Arc<dyn Firewall>> {
+        self.0.firewall()
+    }
+
+    fn prepare(&mut self, ports: &[MediaPorts]) {
+        self.0.prepare(ports);
+    }
+
     fn apply(&mut self, changes: &[FlowChange], _: &mut Vec<FlowOutcome>) {
         self.1.lock().changes.extend(changes);
     }
@@ -115,7 +123,7 @@ impl Bed {
     }
 
     /// The bypass goes on whatever rules the test adds.
-    pub(super) fn with(test: &str, ips: [&str; 4], prepare: impl FnOnce(&Net)) -> Option<Bed> {
+    pub(crate) fn with(test: &str, ips: [&str; 4], prepare: impl FnOnce(&Net)) -> Option<Bed> {
         Bed::of(test, ips, BypassMode::Always, prepare)
     }
 
@@ -201,7 +209,7 @@ impl Bed {
     }
 
     /// Exchanges packets until those of both peers bypass the stack, in and out.
-    pub(super) fn until_bypassed(&mut self) {
+    pub(crate) fn until_bypassed(&mut self) {
         self.until("both directions bypass the stack", |bed| {
             let before = bed.anchor.totals();
             for _ in 0..10 {

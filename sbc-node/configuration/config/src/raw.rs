@@ -245,8 +245,8 @@ pub(super) struct Media {
     /// its own ([media.md](media.md#sockets)). Default: `"auto"`.
     pub(super) sockets: MediaSockets,
     /// Whether media in userspace [skips the network stack](media-rules.md#bypass-of-the-network-stack)
-    /// where the kernel allows that. `"auto"`: while no firewall rule would see it; `"always"`: also
-    /// then, and rules see one packet a second; `"off"`: never. Default: `"auto"`.
+    /// where the kernel allows that. `"auto"`: while no firewall rule must see each packet;
+    /// `"always"`: also then, although rules see one packet a second; `"off"`: never. Default: `"auto"`.
     pub(super) bypass: BypassMode,
     /// Lets SDP name loopback and our own addresses. For tests. Default: `false`.
     pub(super) allow_local: bool,

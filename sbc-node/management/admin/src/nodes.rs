@@ -101,7 +101,12 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         config_path: running.path.display().to_string(),
         alarms: alarms.collect(),
         kernel_way: kernel.way.to_owned(),
-        kernel_reason: kernel.reason,
+        kernel_reason: match kernel.obstacle {
+            Some(obstacle) => {
+                format!("{}; some streams stay in userspace, because {obstacle}", kernel.reason)
+            }
+            None => kernel.reason,
+        },
         kernel_flows: kernel.flows,
         kernel_standby_flows: kernel.standby,
         kernel_devices: kernel.devices,
