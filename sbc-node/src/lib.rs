@@ -5,5 +5,6 @@
 pub mod account;
 pub mod anchor;
 mod console;
+pub mod firewall;
 pub mod init;
 pub mod process;

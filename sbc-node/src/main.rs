@@ -13,6 +13,7 @@ use sbc_config::{Problem, RootOid};
 #[cfg(feature = "full")]
 use sbc_import as import;
 use sbc_node::account::{self, Account};
+use sbc_node::firewall;
 use sbc_node::init::{self, Init};
 
 /// A Session Border Controller.
@@ -49,6 +50,9 @@ enum Command {
     /// Play the calls of a file through a configuration, without a server: prints where each goes
     /// and what differs from the file, exits 1 if anything does.
     Test { file: PathBuf },
+    /// Print an nftables ruleset that admits the configuration's ports and SSH, and drops other
+    /// inbound traffic. Load it with `nft -f`.
+    Firewall(firewall::Args),
     /// Add, remove or list the accounts of the console.
     #[command(subcommand)]
     Account(Account),
@@ -91,6 +95,7 @@ fn main() -> ExitCode {
         Command::Check { file, lenient: false } => as_service(&file, check),
         Command::Check { file, lenient: true } => as_service(&file, check_leniently),
         Command::Test { file } => as_service(&file, test),
+        Command::Firewall(args) => as_service(&args.file, |file| print_firewall(file, &args)),
         Command::Schema => {
             // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:#}", sbc_config::schema::schema());
@@ -138,9 +143,25 @@ fn done(outcome: Result<(), String>) -> ExitCode {
     }
 }
 
-fn as_service(file: &Path, command: fn(&Path) -> ExitCode) -> ExitCode {
+fn as_service(file: &Path, command: impl Fn(&Path) -> ExitCode) -> ExitCode {
     // SAFETY: the process has no other thread yet.
     unsafe { sbc_files::service::run_as(file, command) }
+}
+
+fn print_firewall(file: &Path, args: &firewall::Args) -> ExitCode {
+    match sbc_config::load(file) {
+        Ok(config) => {
+            if let Some(warning) = firewall::warning(args) {
+                eprintln!("sbc-node: warning: {warning}");
+            }
+            let written = std::io::stdout().write_all(firewall::ruleset(&config, args).as_bytes());
+            done(written.map_err(|error| error.to_string()))
+        }
+        Err(problems) => {
+            problems.iter().for_each(|problem| eprintln!("{}", problem.located(file)));
+            ExitCode::from(2)
+        }
+    }
 }
 
 fn check_leniently(file: &Path) -> ExitCode {

@@ -27,6 +27,7 @@ mod edge;
 mod encrypted_failover;
 mod features;
 mod fence;
+mod firewall;
 mod fleet;
 mod floods;
 mod founding;

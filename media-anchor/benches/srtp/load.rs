@@ -87,8 +87,8 @@ pub(crate) fn run(way: RelayKind, suite: Suite, options: &Options) -> Option<Loa
 
     let sent = load.ticks[WARM_UP_TICKS..].iter().flatten().map(Vec::len).sum::<usize>() as f64;
     assert!(way == RelayKind::Discard || !load.delays_us.is_empty(), "no audio has come through");
-    if way == RelayKind::Ours && !relay.has_bypassed() {
-        println!("the row sbc has measured sockets: the bypass does not work here");
+    if matches!(way, RelayKind::Ours | RelayKind::OursWithFirewall) && !relay.has_bypassed() {
+        println!("a row of the bypass has measured sockets: the bypass does not work here");
     }
     load.delays_us.sort_by(f64::total_cmp);
     let rank = |percent: usize| load.delays_us.get(load.delays_us.len() * percent / 100);

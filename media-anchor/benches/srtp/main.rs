@@ -20,6 +20,8 @@
 //! An interrupt counts for the thread that it interrupts, so one that wakes an idle core is missed. A
 //! kernel with `CONFIG_IRQ_TIME_ACCOUNTING` counts none for a thread, and is not fit for this benchmark.
 //!
+//! The row `sbc-firewall` has the ruleset of `sbc-node firewall`. `SBC_BIN` names the folder of that program.
+//!
 //! The delay is from the send of an encrypted packet to the kernel's time of its arrival at side B.
 
 #[path = "../kernel/clock.rs"]
@@ -46,8 +48,9 @@ use relays::RelayKind;
 const SUITES: [(&str, Suite); 2] =
     [("cm", Suite::AesCm128HmacSha1_80), ("gcm", Suite::AeadAes128Gcm)];
 
-const RELAYS: [(&str, RelayKind); 3] = [
+const RELAYS: [(&str, RelayKind); 4] = [
     ("sbc", RelayKind::Ours),
+    ("sbc-firewall", RelayKind::OursWithFirewall),
     ("sbc-sockets", RelayKind::OursBySockets),
     ("rtpengine", RelayKind::Rtpengine),
 ];
@@ -124,11 +127,14 @@ impl Table {
         Table { suite, cipher_ns: Vec::new(), rows }
     }
 
+    fn median(&self, kind: RelayKind) -> Option<LoadResult> {
+        LoadResult::median(&self.rows.iter().find(|(_, way, _)| *way == kind)?.2)
+    }
+
     fn print(&self, forwarded: LoadResult) {
         let cipher_ns = clock::median(self.cipher_ns.clone());
         let limit = LoadResult { cpu_ns: forwarded.cpu_ns.map(|ns| ns + cipher_ns), ..forwarded };
-        let theirs = self.rows.iter().find(|(_, way, _)| *way == RelayKind::Rtpengine);
-        let theirs = theirs.and_then(|(_, _, outcomes)| LoadResult::median(outcomes));
+        let theirs = self.median(RelayKind::Rtpengine);
         println!("\n{}: the cipher alone takes {cipher_ns:.0} ns", self.suite.name());
         print!("{:15}", "");
         for count in ["machine", "threads"] {
@@ -151,6 +157,14 @@ impl Table {
             }
             let [p50, p99] = row.delay_us;
             println!(" | {:>6.2} {p50:>6.0} {p99:>6.0}", 100.0 * (1.0 - row.arrived).max(0.0));
+        }
+        if let (Some(with), Some(without)) =
+            (self.median(RelayKind::OursWithFirewall), self.median(RelayKind::Ours))
+        {
+            let [machine, threads] = [0, 1].map(|count| with.cpu_ns[count] / without.cpu_ns[count]);
+            println!(
+                "sbc-firewall / sbc: {machine:.3} of the machine, {threads:.3} of the threads"
+            );
         }
     }
 }

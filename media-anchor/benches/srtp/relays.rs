@@ -1,6 +1,7 @@
 //! The relays under test, in the middle namespace.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use media_anchor::{
 };
 use media_crypto::{MasterKey, Suite};
 use media_types::Keys;
+use sbc_kit::command::{run, with_input};
+use sbc_kit::node::{sbc_node, write_config};
 
 use crate::netns::Net;
 use crate::rtpengine::Rtpengine;
@@ -26,6 +29,8 @@ pub(crate) enum RelayKind {
     Forward,
     /// As a node runs by default.
     Ours,
+    /// The same behind the ruleset of `sbc-node firewall`.
+    OursWithFirewall,
     /// As with `media.bypass = "off"`.
     OursBySockets,
     Rtpengine,
@@ -59,6 +64,10 @@ impl Relay {
             RelayKind::Ours | RelayKind::OursBySockets => {
                 Some(net.sbc.run(|| ours(way, suite, options)))
             }
+            RelayKind::OursWithFirewall => Some(net.sbc.run(|| {
+                load_firewall();
+                ours(way, suite, options)
+            })),
             RelayKind::Rtpengine => {
                 let child = Rtpengine::spawn(SIDES, Some(&net.sbc.path()))?;
                 let mut relay = net.sbc.run(|| Rtpengine::new(child, SIDES));
@@ -96,10 +105,27 @@ impl Relay {
     }
 }
 
+/// Loads the firewall of a node that has the relay's addresses and ports.
+fn load_firewall() {
+    let interfaces = sides::config().interfaces.into_iter().zip(SIDES).map(|(interface, ip)| {
+        let (id, first, last) = (interface.id.0, interface.ports.start(), interface.ports.end());
+        format!(
+            "[[interface]]\nname = \"side{id}\"\nlisten = [\"udp://{ip}:5060\", \"tcp://{ip}:5060\"]\n\
+             media = {{ ports = \"{first}-{last}\" }}\n"
+        )
+    });
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let file = write_config(dir.path(), &interfaces.collect::<String>());
+    let ruleset = run(sbc_node(&["firewall"]).arg(file));
+    let (code, said) = with_input(Command::new("nft").args(["-f", "-"]), &ruleset);
+    assert_eq!(code, 0, "{said}");
+}
+
 fn ours(way: RelayKind, suite: Suite, options: &Options) -> Relay {
     let mut config = sides::config();
     config.relay_threads = options.threads;
-    config.bypass = if way == RelayKind::Ours { BypassMode::Auto } else { BypassMode::Off };
+    config.bypass =
+        if way == RelayKind::OursBySockets { BypassMode::Off } else { BypassMode::Auto };
     config.coalesce = options.coalesce.unwrap_or(config.coalesce);
     let offload = open(&KernelConfig::default()).offload;
     let anchor = MediaAnchor::start(config, offload).expect("starts");

@@ -32,7 +32,7 @@ const USER: &str = "sbc";
 ///
 /// # Safety
 /// The process has no other thread, because this changes its environment.
-pub unsafe fn run_as(file: &Path, command: fn(&Path) -> ExitCode) -> ExitCode {
+pub unsafe fn run_as(file: &Path, command: impl Fn(&Path) -> ExitCode) -> ExitCode {
     let variables = variables().unwrap_or_else(|error| {
         eprintln!("{ENVIRONMENT_FILE}: warning: {error}");
         None

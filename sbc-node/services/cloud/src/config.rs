@@ -51,6 +51,14 @@ impl CloudConfig {
         }
     }
 
+    /// The address at which a load balancer probes this node, if one does.
+    pub fn probe_address(&self) -> Option<SocketAddr> {
+        match self.provider {
+            ProviderConfig::Probe(address) => Some(address),
+            ProviderConfig::Aws(_) | ProviderConfig::Http(_) => None,
+        }
+    }
+
     /// Makes the provider, without a request to the cloud. Must be called inside the runtime.
     ///
     /// # Errors
