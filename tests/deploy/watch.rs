@@ -150,7 +150,7 @@ fn the_advised_sysctls_and_firewall_are_taken_by_the_kernel() {
     if !can_make_namespaces("firewall of the documents") {
         return;
     }
-    let text = read("docs/start/deploy.md");
+    let text = read("docs/reference/kernel-relay.md");
     let table = text.find("table inet sbc_notrack").expect("the example");
     let table = text[table..].split("```").next().expect("its end");
     let net = Net::new(&["n"]);
