@@ -18,6 +18,7 @@ use crate::backlog::Backlog;
 use crate::channel::{Channel, Connection, PeerStatus, RelayError};
 use crate::clock;
 use crate::command::Command;
+use crate::condition::Condition;
 use crate::config::Timing;
 use crate::driver::Published;
 use crate::error::{CertificateFault, DiskFault};
@@ -159,6 +160,11 @@ impl Handle {
     /// floating address. It costs one atomic load and a clock read, cheap enough for every packet.
     pub fn lease_valid(&self) -> bool {
         self.shared.lease.is_valid(clock::now())
+    }
+
+    /// Sets the condition that this node reports to the leader from now on.
+    pub fn set_condition(&self, condition: Condition) {
+        self.shared.lease.set_condition(condition);
     }
 
     /// Whether a majority has confirmed this running process yet. Until then the tables may lack

@@ -70,11 +70,17 @@ impl Leadership {
     pub(super) fn check_at(&self) -> Option<Time> {
         self.check_at
     }
+
+    /// Schedules the leader's duties before the next tick.
+    pub(super) fn check_now(&mut self, now: Time) {
+        self.check_at = Some(now);
+    }
 }
 
 impl RaftNode {
     pub(super) fn begin_leadership(&mut self) {
         self.begin_runs();
+        self.begin_reviews();
         let (since, contacts) = self.end_of_earlier_leases();
         self.leadership = Leadership {
             since,
@@ -159,6 +165,7 @@ impl RaftNode {
         // The entries of earlier leaders may hold a node's hand-over delay.
         if self.raft.store().term_of(self.applied) == Some(self.raft.raft.term) {
             self.check_nodes();
+            self.review_conditions();
         }
         self.move_clock();
         self.align_members();
@@ -182,7 +189,7 @@ impl RaftNode {
     /// may release it at any moment.
     pub(super) fn note_addresses(&mut self) {
         self.leadership.addresses_changed = true;
-        self.leadership.check_at = Some(self.now);
+        self.leadership.check_now(self.now);
     }
 
     /// Moves the addresses of a group to one node if they are on several. The state machine cannot

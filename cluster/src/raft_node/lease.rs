@@ -16,13 +16,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::watch;
 
 use super::{RaftNode, Time};
+use crate::condition::Condition;
 use crate::event::Event;
 use crate::state::Next;
 use crate::types::{DialogKey, NodeId};
@@ -39,6 +40,8 @@ struct SharedLease {
     renewed: watch::Sender<()>,
     /// The last time at which proposals of this node left for a leader. They need no lease to be committed.
     proposed_at: AtomicU64,
+    /// The packed [`Condition`] that the next request reports.
+    condition: AtomicU16,
 }
 
 fn nanos(time: Time) -> u64 {
@@ -63,6 +66,10 @@ impl LeaseCell {
 
     pub(crate) fn proposed_ago(&self, now: Time) -> Duration {
         now.saturating_sub(Duration::from_nanos(self.0.proposed_at.load(Ordering::Acquire)))
+    }
+
+    pub(crate) fn set_condition(&self, condition: Condition) {
+        self.0.condition.store(condition.pack(), Ordering::Relaxed);
     }
 
     /// Changes with each confirmation.
@@ -103,6 +110,9 @@ struct LeaseRequest {
     renews: bool,
     /// Whether the node has a short hand-over delay (`handover.rs`).
     short: bool,
+    condition: Condition,
+    /// Set in each request of a follower, and cleared in the answer by a leader that reads conditions.
+    is_condition_unread: bool,
 }
 
 impl LeaseRequest {
@@ -110,23 +120,31 @@ impl LeaseRequest {
     const SLACK_AT: u32 = 48;
     const RENEWS: u64 = 1 << 47;
     const SHORT: u64 = 1 << 46;
+    const CONDITION_UNREAD: u64 = 1 << 45;
+    /// The bits below it last for more than 40 years of requests.
+    const CONDITION_AT: u32 = 45 - Condition::BITS;
 
     fn pack(self) -> u64 {
         let slack = u64::try_from(self.slack.as_millis()).unwrap_or(0).min(0x7fff);
         let lapsed = if self.lapsed { LeaseRequest::LAPSED } else { 0 };
         let renews = if self.renews { LeaseRequest::RENEWS } else { 0 };
         let short = if self.short { LeaseRequest::SHORT } else { 0 };
-        lapsed | slack << LeaseRequest::SLACK_AT | renews | short | self.seq
+        let unread = if self.is_condition_unread { LeaseRequest::CONDITION_UNREAD } else { 0 };
+        let condition = u64::from(self.condition.pack()) << LeaseRequest::CONDITION_AT;
+        lapsed | slack << LeaseRequest::SLACK_AT | renews | short | unread | condition | self.seq
     }
 
     fn unpack(word: u64) -> LeaseRequest {
         let slack = Duration::from_millis(word >> LeaseRequest::SLACK_AT & 0x7fff).min(SLACK_MAX);
+        let condition = (word & (LeaseRequest::CONDITION_UNREAD - 1)) >> LeaseRequest::CONDITION_AT;
         LeaseRequest {
-            seq: word & (LeaseRequest::SHORT - 1),
+            seq: word & ((1 << LeaseRequest::CONDITION_AT) - 1),
             slack,
             lapsed: word & LeaseRequest::LAPSED != 0,
             renews: word & LeaseRequest::RENEWS != 0,
             short: word & LeaseRequest::SHORT != 0,
+            condition: Condition::unpack(u16::try_from(condition).unwrap_or(0)),
+            is_condition_unread: word & LeaseRequest::CONDITION_UNREAD != 0,
         }
     }
 }
@@ -167,6 +185,8 @@ pub(super) struct Lease {
     carried_until: u64,
     next_seq: u64,
     renew_at: Time,
+    /// The condition at the time of the last request.
+    reported: Condition,
     /// The time until which to renew every [`FAST_RENEW_EVERY`], because a new address may wait for
     /// a confirmation.
     fast_until: Time,
@@ -193,11 +213,16 @@ impl Lease {
             carried_until: 0,
             next_seq: 1,
             renew_at: Time::ZERO,
+            reported: Condition::default(),
             fast_until: Time::ZERO,
             requests: BTreeMap::new(),
             waiting: Vec::new(),
             held: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn condition(&self) -> Condition {
+        Condition::unpack(self.cell.0.condition.load(Ordering::Relaxed))
     }
 
     pub(super) fn note_proposed(&self, now: Time) {
@@ -277,11 +302,13 @@ fn parse(context: &[u8]) -> Option<(NodeId, u64, u64)> {
 }
 
 impl RaftNode {
-    /// Asks the leader to renew the lease, once per interval.
+    /// Asks the leader to renew the lease, once per interval and when the condition has changed.
     pub(super) fn renew_lease(&mut self) {
-        if self.now < self.lease.renew_at {
+        let condition = self.lease.condition();
+        if self.now < self.lease.renew_at && condition == self.lease.reported {
             return;
         }
+        self.lease.reported = condition;
         let fast = self.lease.next_fast_renewal(self.now).is_some();
         self.lease.renew_at = self.now + if fast { FAST_RENEW_EVERY } else { self.renew_every() };
         let horizon = self.now.saturating_sub(self.config.lease);
@@ -298,10 +325,19 @@ impl RaftNode {
         // A fence closes at a fixed time after the request, however late the confirmation is.
         let short = self.has_short_handover();
         let slack = if short { Duration::ZERO } else { self.lease.slack() };
-        let request = LeaseRequest { seq, slack, lapsed, renews, short };
+        let request = LeaseRequest {
+            seq,
+            slack,
+            lapsed,
+            renews,
+            short,
+            condition,
+            is_condition_unread: !self.is_leader(),
+        };
         self.lease.requests.insert(seq, (self.now, request.slack));
         if self.is_leader() {
             self.note_contact(self.config.id, request.slack);
+            self.note_condition(self.config.id, condition);
         }
         self.raft.read_index(context(self.config.id, self.config.boot, request.pack()));
     }
@@ -348,6 +384,10 @@ impl RaftNode {
         }
         self.note_grant(node, request.lapsed, request.slack);
         self.note_request(data.unwrap_or_default());
+        // A node that does not hear the answers could not take over from another one.
+        if !request.lapsed {
+            self.note_condition(node, request.condition);
+        }
         true
     }
 
@@ -369,6 +409,7 @@ impl RaftNode {
         }
         let request = LeaseRequest::unpack(word);
         let Some((sent, slack)) = self.lease.requests.remove(&request.seq) else { return };
+        self.reports.note_answer(request.is_condition_unread);
         let index = if request.renews { self.renewal_index(index) } else { index };
         self.lease.note_round_trip(self.now.saturating_sub(sent));
         let granted = Grant { until: sent + self.config.lease, counts_from: sent + slack };
@@ -376,13 +417,16 @@ impl RaftNode {
         self.note_applied();
     }
 
-    /// As a leader: lowers the read index in the answer to a renewal (`renewal.rs`).
-    pub(super) fn shorten_wait(&mut self, answer: &mut Message) {
+    /// As a leader: lowers the read index in the answer to a renewal (`renewal.rs`), and confirms
+    /// that the condition was read (`conditions.rs`).
+    pub(super) fn complete_lease_answer(&mut self, answer: &mut Message) {
         if answer.get_msg_type() != MessageType::MsgReadIndexResp {
             return;
         }
-        let request = answer.entries.first().and_then(|entry| parse(&entry.data));
-        if request.is_some_and(|(_, _, word)| LeaseRequest::unpack(word).renews) {
+        let Some(entry) = answer.entries.first_mut() else { return };
+        let Some((node, boot, word)) = parse(&entry.data) else { return };
+        entry.data = context(node, boot, word & !LeaseRequest::CONDITION_UNREAD).into();
+        if LeaseRequest::unpack(word).renews {
             answer.index = self.renewal_index(answer.index);
         }
     }

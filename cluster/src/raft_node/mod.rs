@@ -18,6 +18,7 @@
 //! - `outdated.rs`: detects a disk that was set back to an earlier state
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
+//! - `conditions.rs`: the nodes' reports of their condition, and the drains that follow from them
 //! - `witness.rs`: a witness leads only while no node can
 //! - `time.rs`: the cluster's clock, and the wall clocks of the members
 //! - `missed_time.rs`: rows expire in time although the clock has missed a part of an outage
@@ -27,6 +28,7 @@
 //! raft-rs panics on states that it considers impossible. The caller of the core catches that.
 
 mod commit_index;
+mod conditions;
 mod death;
 mod disk;
 mod earlier_leases;
@@ -306,6 +308,7 @@ pub(crate) struct RaftNode {
     disk: Disk,
     earlier_leases: EarlierLeases,
     leadership: Leadership,
+    reports: conditions::Reports,
     deaths: Deaths,
     time: Timekeeper,
     /// The time at which this build next announces the format version that it reads.
@@ -380,6 +383,7 @@ impl RaftNode {
             disk: Disk::new(),
             earlier_leases: EarlierLeases::new(now),
             leadership: Leadership::default(),
+            reports: conditions::Reports::default(),
             deaths: Deaths::default(),
             time: Timekeeper::new(config.wall_origin_ms),
             announce_at: Time::ZERO,
@@ -557,6 +561,7 @@ impl RaftNode {
             self.renew_lease();
             self.announce_format();
             self.announce_handover();
+            self.review_own_condition();
             self.expire_proposals();
             self.lead();
             self.expire_former_rows();

@@ -57,7 +57,7 @@ impl RaftNode {
         for mut message in messages {
             self.add_age_to_vote(&mut message);
             self.add_notice_to_pre_vote(&mut message);
-            self.shorten_wait(&mut message);
+            self.complete_lease_answer(&mut message);
             if let Some(message) = self.feed.pass(self.now, message) {
                 self.transmit(&message);
             }
@@ -370,6 +370,9 @@ impl RaftNode {
                         // A node must see a change of its record before its next lease.
                         self.owners_since = index;
                         self.handovers.note_change(self.now);
+                    }
+                    if crate::state::is_drain_mark(&key) {
+                        self.reports.note_mark();
                     }
                     self.event(Event::SettingChanged(key));
                 }

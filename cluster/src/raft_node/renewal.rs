@@ -18,7 +18,7 @@ pub(super) struct Lookahead {
     owners_since: u64,
 }
 
-fn may_change_owners(entry: &Entry) -> bool {
+pub(super) fn may_change_owners(entry: &Entry) -> bool {
     entry.get_entry_type() != EntryType::EntryNormal || state::may_change_owners(entry.data.clone())
 }
 

@@ -4,6 +4,8 @@
 //! A proposal that has timed out is still retried for a while: its call continues unreplicated, and
 //! is replicated a little later. Writes of bindings end with the lease instead. The phone may go to
 //! another node then, and the tables could not tell that the late write is the older one.
+//! Commands that take a node out of service or move its calls end with their timeout, because the
+//! operator who is told of the failure does not expect them to take effect half a minute later.
 
 mod entries;
 
@@ -274,13 +276,18 @@ impl RaftNode {
     /// Proposes a write of the cluster itself. Such writes have no session and may safely be
     /// repeated.
     pub(super) fn propose_system(&mut self, op: pb::command::Op) -> bool {
-        let proposal = pb::Proposal {
-            version: self.format(),
-            command: Some(pb::Command { op: Some(op) }),
-            ..pb::Proposal::default()
+        self.propose_system_batch([op])
+    }
+
+    /// Proposes several such writes in one message, so that they are adjacent in the log.
+    pub(super) fn propose_system_batch(&mut self, ops: impl IntoIterator<Item = Op>) -> bool {
+        let version = self.format();
+        let entry = |op| {
+            let command = Some(pb::Command { op: Some(op) });
+            let proposal = pb::Proposal { version, command, ..pb::Proposal::default() };
+            Entry { data: proposal.encode_to_vec().into(), ..Entry::default() }
         };
-        let entry = Entry { data: proposal.encode_to_vec().into(), ..Entry::default() };
-        self.step_batch(vec![entry])
+        self.step_batch(ops.into_iter().map(entry).collect())
     }
 
     pub(super) fn answer(&mut self, index: u64, origin: Origin, outcome: Option<CommandResult>) {
@@ -363,6 +370,7 @@ impl RaftNode {
                         None => ProposeError::NoQuorum,
                     };
                     self.reply(Some(id), Err(error));
+                    self.withdraw_if_disruptive(seq);
                 }
                 None => {
                     self.session.remove(seq);
@@ -380,6 +388,16 @@ impl RaftNode {
         }
     }
 
+    /// Stops retrying a disruptive command that has timed out. A copy that has reached a log may
+    /// still be committed.
+    fn withdraw_if_disruptive(&mut self, seq: u64) {
+        if self.session.pending.get(&seq).is_some_and(|it| is_disruptive(&it.command)) {
+            self.session.remove(seq);
+            // Proposals that were sent name this one as their predecessor.
+            self.session.resend_all();
+        }
+    }
+
     /// Whether the stalled proposals are in this leader's log and not applied yet. They cannot be lost there,
     /// and copies would only add to the load that delays them.
     fn awaits_own_log(&mut self) -> bool {
@@ -392,6 +410,14 @@ impl RaftNode {
             self.outputs.push_back(Output::Reply { id, result });
         }
     }
+}
+
+/// Whether a command takes a node out of service or moves calls away from it.
+fn is_disruptive(command: &pb::Command) -> bool {
+    matches!(
+        command.op,
+        Some(Op::Drain(pb::Drain { undo: false, .. }) | Op::MoveAddresses(_) | Op::RemoveNode(_))
+    )
 }
 
 fn writes_binding(command: &pb::Command) -> bool {

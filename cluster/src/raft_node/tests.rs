@@ -1,5 +1,7 @@
 //! Rare cases that the simulation finds once in thousands of seeds, built by hand.
 
+mod conditions;
+
 use prost::Message as _;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType, HardState};

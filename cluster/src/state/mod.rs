@@ -12,6 +12,7 @@
 //! - `outages.rs`: the gaps in the cluster's clock
 //! - `versions/`: the versions of the configuration, their contents, and their commands
 //! - `ownership.rs`: nodes, addresses, and the hand-over of dialogs
+//! - `eligibility.rs`: the drains that follow from the conditions of the nodes
 //! - `balance.rs`: the intended and the predicted placement of address groups
 //! - `address_lists.rs`: the floating addresses that each member is configured with
 //! - `snapshot.rs`: the file form of the tables
@@ -30,6 +31,7 @@ pub(crate) mod batch;
 mod changes;
 mod cow;
 mod digest;
+mod eligibility;
 mod entry;
 mod items;
 mod lookups;
@@ -51,6 +53,7 @@ pub use changes::ChangePlace;
 pub(crate) use digest::Hasher;
 #[cfg(test)]
 pub(crate) use digest::spread;
+pub(crate) use eligibility::{Conditions, is_drain_mark};
 pub(crate) use entry::{Applied, Origin, UnsupportedVersion, format_of_entry, may_change_owners};
 pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
 pub use outages::{Correction, Outages};

@@ -3,8 +3,9 @@
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 
-use super::{Effect, FORMAT_VERSION, Node, Tables, Writer};
+use super::{Conditions, Effect, FORMAT_VERSION, Node, Tables, Writer};
 use crate::command::Command;
+use crate::condition::Condition;
 use crate::types::{CommandResult, DialogKey, NodeId};
 
 /// The tables of a cluster in which every command is committed at once.
@@ -52,6 +53,14 @@ impl TestTables {
     pub fn declare_up(&mut self, node: NodeId) {
         let op = Op::NodeUp(pb::NodeUp { id: node.0, epoch: self.epoch(node) });
         self.write(node, Command::new(op));
+    }
+
+    /// Begins or ends one automatic drain, as the leader does.
+    pub fn review_conditions(&mut self, conditions: impl IntoIterator<Item = (NodeId, Condition)>) {
+        let commands = self.tables.next_eligibility_change(&Conditions::from_iter(conditions));
+        for command in commands {
+            self.write(NodeId(0), command);
+        }
     }
 
     /// Writes an entry of the clock, with the offset of each member's wall clock and their median.

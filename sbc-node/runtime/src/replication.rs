@@ -581,6 +581,9 @@ impl Replication {
         let state = self.handle.read(|tables| tables.node(id).map(|row| row.state));
         if matches!(state, Some(NodeState::Draining | NodeState::Drained)) {
             self.handle.propose(Command::drain(id, true)).await?;
+        } else {
+            // A drain that has timed out may still be committed. This command follows it in the log.
+            self.handle.submit(Command::drain(id, true), self.timing.propose, drop);
         }
         self.taken.undo_drain();
         Ok(())

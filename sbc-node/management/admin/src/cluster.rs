@@ -76,7 +76,12 @@ async fn within(time: Duration, mut met: impl FnMut() -> bool) -> bool {
 }
 
 fn unavailable(error: &ProposeError) -> Status {
-    Status::unavailable(error.to_string())
+    match error {
+        ProposeError::Timeout | ProposeError::NoQuorum => Status::unavailable(format!(
+            "{error}; the command may still take effect, so check `sbcctl cluster status`"
+        )),
+        ProposeError::Overloaded | ProposeError::Stopped => Status::unavailable(error.to_string()),
+    }
 }
 
 async fn status(
@@ -170,6 +175,10 @@ async fn drain(
 ) -> Result<pb::ClusterDone, Status> {
     let pb::ClusterDrainRequest { node, undo } = request;
     let node = if node == 0 { handle(&context)?.id() } else { NodeId(node) };
+    // The leader would end its own drain as soon as the node has recovered.
+    if !undo && handle(&context)?.read(|tables| tables.automatic_drain(node).is_some()) {
+        propose(&context, Command::unmark_automatic_drain(node)).await?;
+    }
     propose(&context, Command::drain(node, undo)).await
 }
 

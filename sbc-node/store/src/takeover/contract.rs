@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Command, CommandResult, Event, NodeId, ProposeError, Tables, Timing};
+use sbc_cluster::{Command, CommandResult, Condition, Event, NodeId, ProposeError, Tables, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
@@ -192,6 +192,8 @@ pub struct Status {
     pub address_late: u64,
     /// Whether a device of a floating address has no carrier.
     pub is_link_lost: bool,
+    /// The driver passes it to the cluster, which reports it with each lease request.
+    pub condition: Condition,
     /// Whether no other node could take the calls of a drain: this node has them back, and accepts
     /// no new ones.
     pub is_stranded: bool,

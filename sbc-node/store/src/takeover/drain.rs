@@ -1,5 +1,5 @@
-//! Follows the drains of this node, and begins one while a link of the floating addresses is lost or
-//! the cloud refuses this node.
+//! Follows the drains of this node. An operator or the stop of the process begins one, and so does the
+//! leader while this node reports an impairment.
 //!
 //! ```text
 //!           first lease          draining         calls handed over          confirmed
@@ -12,7 +12,6 @@ use sbc_cluster::{Command, NodeState};
 
 use super::contract::{Host, Purpose};
 use super::step::{Facts, Step};
-use super::version_gate::Fitness;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -48,13 +47,11 @@ pub(super) enum Holding {
 /// The drain of this node.
 pub(super) struct Drain {
     stage: Stage,
-    /// The number of the drain that this node has asked for because of a lost link or the cloud.
-    for_link: Option<u64>,
 }
 
 impl Drain {
     pub(super) fn new() -> Drain {
-        Drain { stage: Stage::Inherited, for_link: None }
+        Drain { stage: Stage::Inherited }
     }
 
     /// Follows this node's row.
@@ -84,9 +81,11 @@ impl Drain {
                 }
                 Stage::Leaving { drain }
             }
+            // The leader looks after the calls that an automatic drain has left here.
+            (_, Some(NodeState::Drained)) if step.facts.is_drain_automatic => Stage::Drained,
             (_, Some(NodeState::Drained)) => take_back(step, before),
             (Stage::Stranded, Some(NodeState::Up)) => {
-                self.repeat(step);
+                repeat(step);
                 Stage::Stranded
             }
             (Stage::Inherited | Stage::Serving, Some(NodeState::Up)) => Stage::Serving,
@@ -98,18 +97,6 @@ impl Drain {
                 Stage::Serving
             }
         };
-    }
-
-    /// Drains again if another node has got the addresses of this node's calls. Only a hand-over moves
-    /// the calls of a living node.
-    fn repeat(&mut self, step: &mut Step<'_, impl Host>) {
-        let drains = step.facts.drains;
-        if owns_calls_at_other_node(step)
-            && step.propose(Purpose::Drain, Command::drain(step.id, false))
-            && self.for_link == Some(drains)
-        {
-            self.for_link = Some(drains + 1);
-        }
     }
 
     /// A drain that the tables show after this was requested of this run of the node.
@@ -163,30 +150,6 @@ impl Drain {
         }
     }
 
-    /// Drains this node while a link is lost, the cloud refuses it or it has no configuration, and
-    /// another node can take over. It ends only that drain afterwards, and none of an operator.
-    pub(super) fn follow_link(&mut self, step: &mut Step<'_, impl Host>) {
-        let facts = step.facts;
-        if step.status.is_link_lost || facts.is_refused || facts.fitness == Fitness::Unconfigured {
-            if facts.state == Some(NodeState::Up)
-                && facts.others_serve
-                && step.propose(Purpose::Drain, Command::drain(step.id, false))
-            {
-                self.for_link = Some(facts.drains + 1);
-            }
-            return;
-        }
-        let is_own = self.for_link == Some(facts.drains);
-        if !matches!(facts.state, Some(NodeState::Draining | NodeState::Drained)) {
-            self.for_link = None;
-            if is_own {
-                self.undo();
-            }
-        } else if is_own && !step.host.is_closed() {
-            step.propose(Purpose::Drain, Command::drain(step.id, true));
-        }
-    }
-
     pub(super) fn refuses_calls(&self, facts: &Facts) -> bool {
         match self.stage {
             Stage::Inherited | Stage::Serving => false,
@@ -204,14 +167,15 @@ impl Drain {
 /// Whether another node holds the addresses of a call that this one owns. A node that comes up takes the
 /// free addresses, but not the calls that a drain has left here.
 fn owns_calls_at_other_node(step: &Step<'_, impl Host>) -> bool {
-    let is_elsewhere = |group: u32| {
-        let mut rows = step.facts.addresses.values().filter(|row| row.group == group);
-        rows.any(|row| row.holder.is_some_and(|holder| holder != step.id))
-    };
-    step.facts.others_serve
-        && step
-            .host
-            .read(|tables| tables.dialogs_of(step.id).any(|(_, row)| is_elsewhere(row.group)))
+    step.facts.others_serve && step.host.read(|tables| tables.owns_calls_elsewhere(step.id))
+}
+
+/// Drains again if another node has got the addresses of this node's calls. Only a hand-over moves the
+/// calls of a living node.
+fn repeat(step: &mut Step<'_, impl Host>) {
+    if owns_calls_at_other_node(step) {
+        step.propose(Purpose::Drain, Command::drain(step.id, false));
+    }
 }
 
 /// Undoes a finished drain that has left calls without a node.

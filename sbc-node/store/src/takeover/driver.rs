@@ -273,6 +273,7 @@ impl<D: Devices> Driver<D> {
                 self.machine.handle(Instant::now(), &self.host, answer);
             }
         }
+        self.host.handle.set_condition(self.machine.status().condition);
         let mut status = self.host.shared.status.lock();
         status.clone_from(self.machine.status());
     }

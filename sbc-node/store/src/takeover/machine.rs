@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{Command, CommandResult, Event, NodeId, NodeState, ProposeError, Table};
+use sbc_cluster::{
+    Command, CommandResult, Condition, Event, Impairment, Impairments, NodeId, NodeState,
+    ProposeError, Table,
+};
 use sbc_core::contract::{Census, Command as CoreCommand};
 use sbc_edge::cluster::config::OnQuorumLoss;
 use sbc_edge::cluster::keys::call_of;
@@ -267,7 +270,7 @@ impl Parts {
         self.log_states(step);
         self.follow_quorum(step);
         self.drain.follow(step);
-        self.drain.follow_link(step);
+        step.status.condition = condition(step);
         self.follow_addresses(step);
         // This comes after the groups, so that no call at an address that is about to move is refused.
         if self.refuses_calls != self.must_refuse_calls(step.facts) {
@@ -425,6 +428,21 @@ impl Parts {
             self.drain.confirm(step);
         }
     }
+}
+
+/// The condition that this node reports to the leader, which drains it while it is impaired.
+fn condition(step: &Step<'_, impl Host>) -> Condition {
+    let mut impairments = Impairments::default();
+    if step.status.is_link_lost {
+        impairments.insert(Impairment::LinkLost);
+    }
+    if step.facts.is_refused {
+        impairments.insert(Impairment::CloudRefuses);
+    }
+    if step.facts.fitness == Fitness::Unconfigured {
+        impairments.insert(Impairment::Unconfigured);
+    }
+    Condition { impairments, is_closed: step.host.is_closed() }
 }
 
 /// Without a lease this node may be reading an old log, whose calls have moved on, and its re-INVITEs

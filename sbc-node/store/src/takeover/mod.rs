@@ -12,7 +12,8 @@
 //! | `addresses.rs` | the addresses on the devices |
 //! | `conflicts.rs` | an address that another machine answers for is not taken |
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
-//! | `drain.rs`, `links.rs` | drains: by an operator, for a lost link, or because the cloud refuses |
+//! | `drain.rs` | the stages of a drain, whether an operator or the leader has begun it |
+//! | `links.rs`, `carriers.rs` | the links of the floating addresses, which are part of this node's condition |
 //! | `cloud_gate.rs` | planned moves and drains wait for the cloud |
 //! | `version_gate.rs` | a node that lacks the cluster's configuration does not serve |
 //! | `adoptions.rs`, `outage.rs`, `rate_limit.rs` | calls on their way to the shards |

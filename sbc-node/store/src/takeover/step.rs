@@ -23,6 +23,8 @@ pub(super) struct Facts {
     pub(super) epoch: u64,
     /// The number of this node's latest drain.
     pub(super) drains: u64,
+    /// Whether the leader has begun that drain, because of this node's condition.
+    pub(super) is_drain_automatic: bool,
     /// Whether another node can take over calls and addresses.
     pub(super) others_serve: bool,
     pub(super) addresses: BTreeMap<IpAddr, Address>,
@@ -47,6 +49,7 @@ impl Facts {
             state: tables.node(id).map(|node| node.state),
             epoch: tables.node(id).map_or(0, |node| node.epoch),
             drains: tables.node(id).map_or(0, |node| node.drains),
+            is_drain_automatic: tables.automatic_drain(id).is_some(),
             others_serve: tables.nodes().any(|(n, node)| n != id && node.is_eligible()),
             addresses: addresses(tables),
             version: tables.versions().number(),

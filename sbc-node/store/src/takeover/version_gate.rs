@@ -29,7 +29,7 @@ pub(super) enum Fitness {
     /// The node has returned and applies the version in force. Its lease does not count yet, and it
     /// adopts no call.
     Behind,
-    /// The node drains itself until it has a configuration.
+    /// The leader drains the node until it has a configuration.
     Unconfigured,
 }
 

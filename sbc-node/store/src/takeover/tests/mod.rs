@@ -2,6 +2,7 @@
 //! two nodes.
 
 mod cloud;
+mod conditions;
 mod conflicts;
 mod world;
 
@@ -523,7 +524,7 @@ fn a_node_that_returns_takes_no_address_and_no_call_before_it_runs_the_version_i
 #[test]
 fn a_link_that_is_back_does_not_end_the_drain_of_an_operator() {
     let mut w = World::new(&[ONE, ONE]);
-    // The node's own request for a drain is lost.
+    // The leader never learns of the lost link.
     (w.node(1).has_carrier, w.node(1).is_cut_off) = (false, true);
     w.run_ms(2_000);
     w.node(1).has_carrier = true;

@@ -248,6 +248,7 @@ impl World {
         let until = self.now + Duration::from_millis(ms);
         while self.now < until {
             self.now += STEP;
+            self.review_conditions();
             for n in 1..=self.nodes.len() {
                 self.renew_lease(n);
                 self.commit(n);
@@ -260,6 +261,12 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Acts as the leader, which knows the conditions of the nodes that reach it.
+    fn review_conditions(&mut self) {
+        let in_contact = self.nodes.iter().filter(|node| !node.is_stopped && !node.is_cut_off);
+        self.log.review_conditions(in_contact.map(|it| (it.id, it.machine.status().condition)));
     }
 
     fn renew_lease(&mut self, n: usize) {

@@ -1,0 +1,112 @@
+//! The condition of a node: what it currently knows about its own ability to serve.
+//!
+//! A node sends its condition with every lease request, and the leader derives from the conditions
+//! which nodes may hold addresses (`state/eligibility.rs`). A report describes the present, so the
+//! next report replaces a lost or late one, and nothing has to be taken back.
+
+use std::fmt;
+
+/// A reason why a node should leave its addresses and calls to other nodes.
+///
+/// The number is a bit position in lease requests and in the log, and must stay below
+/// [`Impairments::BITS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impairment {
+    /// A device of its floating addresses is missing or has no carrier.
+    LinkLost = 0,
+    /// The cloud refuses to deliver floating addresses to it.
+    CloudRefuses = 1,
+    /// It cannot run any version of the cluster's configuration.
+    Unconfigured = 2,
+}
+
+impl Impairment {
+    const ALL: [Impairment; 3] =
+        [Impairment::LinkLost, Impairment::CloudRefuses, Impairment::Unconfigured];
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+
+    fn description(self) -> &'static str {
+        match self {
+            Impairment::LinkLost => "a link of its floating addresses is down",
+            Impairment::CloudRefuses => "the cloud refuses it",
+            Impairment::Unconfigured => "it has no configuration",
+        }
+    }
+}
+
+/// A set of [`Impairment`]s. It keeps the bits that only a later release knows, so a leader of this
+/// release drains a node for them too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Impairments(u8);
+
+impl Impairments {
+    const BITS: u32 = 7;
+
+    pub fn insert(&mut self, impairment: Impairment) {
+        self.0 |= impairment.bit();
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn bits(self) -> u8 {
+        self.0
+    }
+
+    pub(crate) fn from_bits(bits: u8) -> Impairments {
+        Impairments(bits & ((1 << Impairments::BITS) - 1))
+    }
+}
+
+impl From<Impairment> for Impairments {
+    fn from(impairment: Impairment) -> Impairments {
+        Impairments(impairment.bit())
+    }
+}
+
+impl fmt::Display for Impairments {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let known = Impairment::ALL.into_iter().filter(|it| self.0 & it.bit() != 0);
+        let descriptions: Vec<&str> = known.map(Impairment::description).collect();
+        if descriptions.is_empty() {
+            return f.write_str("it has reported a fault");
+        }
+        f.write_str(&descriptions.join(", and "))
+    }
+}
+
+/// The report of a node. The default is a sound node, and stands for a node of an earlier release,
+/// which reports nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Condition {
+    pub impairments: Impairments,
+    /// An operator or the stop of the process has closed the node to new calls.
+    pub is_closed: bool,
+}
+
+impl Condition {
+    /// The width of a packed condition.
+    pub(crate) const BITS: u32 = 9;
+    const CLOSED: u16 = 1 << Impairments::BITS;
+
+    pub(crate) fn is_impaired(self) -> bool {
+        !self.impairments.is_empty()
+    }
+
+    pub(crate) fn pack(self) -> u16 {
+        let closed = if self.is_closed { Condition::CLOSED } else { 0 };
+        closed | u16::from(self.impairments.bits())
+    }
+
+    pub(crate) fn unpack(word: u16) -> Condition {
+        let [low, _] = word.to_le_bytes();
+        Condition {
+            impairments: Impairments::from_bits(low),
+            is_closed: word & Condition::CLOSED != 0,
+        }
+    }
+}
