@@ -162,7 +162,7 @@ impl World {
     fn count_packets(&mut self, call: usize) {
         let talking = self.calls[call].phones.iter().filter(|phone| phone.state == State::Talking);
         for port in talking.filter_map(Phone::peer_media) {
-            let holder = self.holder_of(port.ip());
+            let holder = self.holder_of(port.ip()).filter(|it| !self.ailments.is_offline(*it));
             if let Some(process) = holder.and_then(|node| self.nodes[node].process_mut()) {
                 process.shards.count_packet(port);
             }
@@ -190,7 +190,11 @@ impl World {
     /// The address at which the audio of a phone arrives.
     pub(crate) fn path(&self, phone: &Phone) -> Result<SocketAddr, &'static str> {
         let port = phone.peer_media().ok_or("it has no SDP")?;
-        let node = &self.nodes[self.holder_of(port.ip()).ok_or("no machine has the address")?];
+        let holder = self.holder_of(port.ip()).ok_or("no machine has the address")?;
+        if self.ailments.is_offline(holder) {
+            return Err("the holder has no link");
+        }
+        let node = &self.nodes[holder];
         let process = node.process().filter(|process| !process.is_stalled);
         let shards = &process.ok_or("the holder does not run")?.shards;
         let (from, to) = shards.relay().forward(shards.anchors(), phone.media, port)?;
@@ -209,6 +213,9 @@ impl World {
             let handle = process.handle();
             if process.state() != NodeState::Up || !handle.lease_valid() {
                 return found(Kind::NotWhole, "is not up");
+            }
+            if process.is_drained_automatically() {
+                return found(Kind::Leftover, "has the mark of an automatic drain");
             }
             if node.is_witness && process.is_leader() {
                 return found(Kind::WitnessStaysLeader, "leads");

@@ -1,6 +1,6 @@
 //! Carries out the faults of the plan and their cures, and knows when the cluster must serve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sbc_cluster::{Command, NodeState};
@@ -33,17 +33,25 @@ pub(crate) struct Ailments {
     /// The times of the probes at which the cluster had to serve.
     served: Vec<Duration>,
     pub(crate) had_long_outage: bool,
+    /// The machines that the operator has ever drained or stopped.
+    drained: BTreeSet<usize>,
 }
 
 impl Ailments {
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.active.values().any(|&(fault, victim, next)| match fault {
             Fault::Cut => victim == from || victim == to,
+            Fault::PortsBlocked => true,
             Fault::Deaf => victim == to,
             Fault::Mute => victim == from,
             Fault::Bridge => (victim, next) == (from, to) || (next, victim) == (from, to),
             _ => false,
         })
+    }
+
+    /// Whether no packet passes between a machine and the phones.
+    pub(crate) fn is_offline(&self, node: usize) -> bool {
+        self.has(node, &[Fault::Unplug, Fault::SwitchOff, Fault::PortsBlocked])
     }
 
     /// The last time up to `time` at which the cluster had to serve, and so has written to its log.
@@ -53,7 +61,8 @@ impl Ailments {
 
     fn of(&self, node: usize) -> impl Iterator<Item = Fault> {
         let all = self.active.values();
-        all.filter(move |(fault, victim, _)| *victim == node || fault.strikes_all()).map(|it| it.0)
+        let is_general = |fault: Fault| fault.strikes_all() || fault.is_at_switch();
+        all.filter(move |(fault, victim, _)| *victim == node || is_general(*fault)).map(|it| it.0)
     }
 
     pub(crate) fn has(&self, node: usize, faults: &[Fault]) -> bool {
@@ -69,7 +78,7 @@ impl World {
 
     /// Whether a majority is sound, and has a node to which the operator leaves the calls.
     fn has_majority(&self) -> bool {
-        let cuts = [Fault::Cut, Fault::Deaf, Fault::Mute, Fault::Full];
+        let cuts = [Fault::Cut, Fault::Deaf, Fault::Mute, Fault::Full, Fault::PortsBlocked];
         let is_sound = |node: &usize| {
             self.running(*node).is_some_and(Process::can_vote)
                 && !self.ailments.has(*node, &cuts)
@@ -96,6 +105,7 @@ impl World {
 
     fn is_out_of_service(&self, node: usize) -> bool {
         self.ailments.has(node, &[Fault::Drain, Fault::Terminate])
+            || self.ailments.is_offline(node)
             || self.membership.is_leaving(node)
             || self.nodes[node].process().is_some_and(Process::is_terminating)
     }
@@ -144,13 +154,17 @@ impl World {
         }
         tell(None, format!("=== {fault:?} n{} (group {group})", node + 1));
         self.ailments.active.insert(index, (fault, node, next));
+        if leaves.contains(&fault) {
+            self.ailments.drained.insert(node);
+        }
         self.ailments.changed = now();
         match fault {
             Fault::Kill => self.kill(node),
             Fault::Blackout => (0..self.nodes.len()).for_each(|node| self.cut_power(node)),
             Fault::LongBlackout => self.begin_outage(),
             Fault::Stall | Fault::Full => self.apply_ailments(node),
-            Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Bridge => {}
+            Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Bridge | Fault::PortsBlocked => {}
+            Fault::Unplug | Fault::SwitchOff => self.apply_carriers(),
             Fault::Terminate => self.operate(node, Process::terminate),
             Fault::Drain => self.operate(node, |process| {
                 submit(process, Command::drain(process.handle().id(), false));
@@ -219,12 +233,13 @@ impl World {
         if fault == Fault::LongBlackout {
             self.end_outage();
         }
+        self.apply_carriers();
         self.apply_ailments(node);
         self.look_after_nodes();
     }
 
     /// Acts as the supervisor and the operator: starts the nodes that should run, and undoes the
-    /// drains that are over.
+    /// operator's own drains when they are over. The cluster must end all other drains by itself.
     pub(crate) fn look_after_nodes(&mut self) {
         for node in 0..self.nodes.len() {
             let running = self.nodes[node].process_mut().filter(|it| !it.is_stalled);
@@ -244,8 +259,13 @@ impl World {
             let is_drained = |process: &Process| {
                 matches!(process.state(), NodeState::Draining | NodeState::Drained)
                     && !process.is_terminating()
+                    && !process.is_drained_automatically()
             };
+            if self.running(node).is_some_and(Process::is_drained_automatically) {
+                self.report.mark(Mark::AutomaticDrain);
+            }
             if self.running(node).is_some_and(is_drained)
+                && self.ailments.drained.contains(&node)
                 && !self.ailments.has(node, &[Fault::Drain])
                 && !self.membership.is_leaving(node)
             {
@@ -292,6 +312,12 @@ impl World {
     fn crash(&mut self, node: usize) {
         let dice = &mut self.dice;
         self.nodes[node].crash(|unsynced| dice.next() % (unsynced + 1));
+    }
+
+    fn apply_carriers(&self) {
+        for (index, node) in self.nodes.iter().enumerate() {
+            node.kernel.set_carrier(!self.ailments.has(index, &[Fault::Unplug, Fault::SwitchOff]));
+        }
     }
 
     /// Stalls or wakes a process, and fills or frees its disk.

@@ -23,6 +23,8 @@ pub(crate) struct Kernel(Arc<Mutex<Addresses>>);
 struct Addresses {
     terms: BTreeMap<IpAddr, Term>,
     added: Vec<IpAddr>,
+    /// Whether the devices towards the phones have lost their carrier.
+    lacks_carrier: bool,
 }
 
 /// The times at which an address leaves its device, and at which the fence silences it.
@@ -64,6 +66,10 @@ impl Kernel {
     /// Whether packets reach an address and leave from it.
     pub(crate) fn answers(&self, address: IpAddr) -> bool {
         self.addresses().answers(address)
+    }
+
+    pub(crate) fn set_carrier(&self, has_carrier: bool) {
+        self.addresses().lacks_carrier = !has_carrier;
     }
 
     /// Removes all floating addresses, as a guardian or a power failure does.
@@ -128,7 +134,7 @@ impl Devices for Netlink {
     }
 
     fn has_carrier(&self, _: &str) -> bool {
-        true
+        !self.kernel.addresses().lacks_carrier
     }
 
     /// No machine outside the cluster has a floating address.

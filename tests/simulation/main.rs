@@ -63,7 +63,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
+use plan::{Bug, CARRIER_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
@@ -73,6 +73,7 @@ const USUAL_SEEDS: u64 = 200;
 const USUAL_QUEUE_SEEDS: u64 = 16;
 const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
+const USUAL_CARRIER_SEEDS: u64 = 24;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -195,6 +196,18 @@ fn calls_survive_faults_with_credit_and_no_second_is_charged_twice() {
         assert_reached(&marks, &Mark::OF_PREPAID);
         let others = marks.get(&Mark::ChargeOfFault).unwrap_or(&0);
         assert!(marks[&Mark::TrueCharge] > 3 * others, "few calls have their true charge");
+    }
+}
+
+#[test]
+fn calls_survive_faults_of_links_and_no_node_stays_drained() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_CARRIER_SEEDS);
+    let marks = play_without_violations(CARRIER_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_CARRIER_SEEDS {
+        assert_reached(&marks, &Mark::OF_CARRIERS);
     }
 }
 

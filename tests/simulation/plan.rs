@@ -26,6 +26,8 @@ pub(crate) const CENTRE_SEEDS: u64 = 2_500_000_000;
 const BRIEF_MAX: Duration = ms(2_000);
 /// The seeds from this one on have prepaid calls, and no queue.
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
+/// The seeds from this one on have floating addresses, and devices that lose their carrier.
+pub(crate) const CARRIER_SEEDS: u64 = 4_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -45,6 +47,13 @@ pub(crate) enum Fault {
     Mute,
     /// Only the link to the next node fails.
     Bridge,
+    /// The devices towards the phones lose their carrier. The node still reaches the other nodes.
+    Unplug,
+    /// The same on all machines, because their switch is off.
+    SwitchOff,
+    /// No port of any machine forwards, neither to the phones nor to the other nodes. This outlasts a
+    /// [`SwitchOff`] if one switch serves all links, and its spanning tree is slow.
+    PortsBlocked,
     /// SIGTERM. The cure starts the node again.
     Terminate,
     Drain,
@@ -108,6 +117,10 @@ impl Fault {
 
     pub(crate) fn strikes_all(self) -> bool {
         matches!(self, Blackout | LongBlackout)
+    }
+
+    pub(crate) fn is_at_switch(self) -> bool {
+        matches!(self, SwitchOff | PortsBlocked)
     }
 
     /// Whether the product's promises cover a run with this fault after the `earlier` ones.
@@ -276,6 +289,26 @@ impl Script<'_> {
         }
     }
 
+    /// Adds a pulled cable, two of them, or the reboot of a switch.
+    fn add_loss_of_carrier(&mut self) {
+        let (begins, lasts) = (self.next, self.dice.ms(100..5_000));
+        match self.dice.index(4) {
+            0 => self.add(Unplug, Victim::Holder, lasts),
+            1 => {
+                self.add(Unplug, Victim::Holder, lasts);
+                let lasts = self.dice.ms(100..5_000);
+                self.add(Unplug, Victim::Leader, lasts);
+            }
+            2 => self.add(SwitchOff, Victim::Leader, lasts),
+            _ => {
+                self.add(SwitchOff, Victim::Leader, lasts);
+                self.next = begins;
+                let forwards_after = self.dice.ms(0..5_000);
+                self.add(PortsBlocked, Victim::Leader, lasts + forwards_after);
+            }
+        }
+    }
+
     /// Its episode outlasts every transaction of the phones.
     fn add_outage(&mut self) -> Outage {
         self.add(LongBlackout, Victim::Leader, TIMEOUT + ms(3_000));
@@ -310,20 +343,25 @@ impl Script<'_> {
 impl Plan {
     pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
-            ..ROUGH_SEEDS | PREPAID_SEEDS.. => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
+            CARRIER_SEEDS.. => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
+            ..ROUGH_SEEDS | PREPAID_SEEDS..CARRIER_SEEDS => {
+                (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5])
+            }
             ROUGH_SEEDS..QUEUE_SEEDS => (48, &[3, 4, 4], &[3]),
             QUEUE_SEEDS..CENTRE_SEEDS => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
             CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
         };
         let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
+        let loses_carrier = seed >= CARRIER_SEEDS;
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
-            12..24 => Failover::Reinvite,
+            12..24 if !loses_carrier => Failover::Reinvite,
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
-        let is_prepaid = seed >= PREPAID_SEEDS;
-        let agents = if seed >= QUEUE_SEEDS && !is_prepaid { dice.pick(&[1, 1, 2, 3]) } else { 0 };
+        let is_prepaid = (PREPAID_SEEDS..CARRIER_SEEDS).contains(&seed);
+        let has_queues = (QUEUE_SEEDS..PREPAID_SEEDS).contains(&seed);
+        let agents = if has_queues { dice.pick(&[1, 1, 2, 3]) } else { 0 };
         let founders = dice.pick(sizes);
         let has_witness = founders % 2 == 1 && dice.percent(35);
         // Without floating addresses the users are busy only before the faults, and need time for that.
@@ -331,10 +369,14 @@ impl Plan {
         let (next, count) = (first_after + dice.ms(700..1_700), dice.pick(counts));
         let mut script = Script { dice, has_witness, episodes: Vec::new(), next };
         // Callers know only the addresses of the founders, unless those float.
-        let rotates = floats && !is_brief && script.dice.percent(10);
+        let rotates = floats && !is_brief && !loses_carrier && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
-        let wants_outage = agents == 0 && script.dice.percent(10);
-        script.add_faults(count - usize::from(wants_outage));
+        let wants_outage = agents == 0 && !loses_carrier && script.dice.percent(10);
+        if loses_carrier {
+            script.add_loss_of_carrier();
+        }
+        let others = if loses_carrier { script.episodes.len() } else { 0 };
+        script.add_faults(others + count - usize::from(wants_outage));
         let outage =
             (wants_outage && LongBlackout.fits(&script.episodes)).then(|| script.add_outage());
         if is_brief {
@@ -368,7 +410,8 @@ impl Plan {
             has_guardians: dice.percent(40),
             loss_percent: if floats { dice.pick(&[0, 0, 3]) } else { 0 },
             calls,
-            has_connections: floats && dice.percent(20),
+            // The simulated TCP cannot lose the segments of a machine without a link.
+            has_connections: floats && !loses_carrier && dice.percent(20),
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
             cast: Cast::default(),

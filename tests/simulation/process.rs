@@ -338,6 +338,11 @@ impl Process {
         self.handle().read(|tables| tables.node(id).map_or(NodeState::Joining, |row| row.state))
     }
 
+    pub(crate) fn is_drained_automatically(&self) -> bool {
+        let id = self.handle().id();
+        self.handle().read(|tables| tables.automatic_drain(id).is_some())
+    }
+
     pub(crate) fn synced_mark(&self) -> u64 {
         self.cdrs.stats.synced_mark.load(Ordering::Relaxed)
     }

@@ -94,6 +94,8 @@ pub(crate) enum Mark {
     TakeoverInBye,
     SecondTakeover,
     NoMajority,
+    /// The leader has drained a node because of its condition.
+    AutomaticDrain,
     ConnectionLost,
     Join,
     JoinWhileDown,
@@ -157,6 +159,8 @@ pub(crate) enum Mark {
 }
 
 impl Mark {
+    pub(crate) const OF_CARRIERS: [Mark; 3] =
+        [Mark::AutomaticDrain, Mark::AudioAfterTakeover, Mark::NoMajority];
     pub(crate) const OF_PREPAID: [Mark; 3] =
         [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
     pub(crate) const OF_QUEUES: [Mark; 3] =

@@ -26,7 +26,11 @@ impl World {
                 Payload::Datagram(data) => {
                     let [message] = &read(data)[..] else { panic!("a datagram has one message") };
                     let (call, text) = self.leave_sbc(node, message);
-                    self.travel(call, text, Event::ToPeer(frame));
+                    if self.ailments.is_offline(node) {
+                        tell(call, text + " (no link)");
+                    } else {
+                        self.travel(call, text, Event::ToPeer(frame));
+                    }
                     continue;
                 }
                 Payload::Data(data) => {
@@ -96,7 +100,8 @@ impl World {
     }
 
     pub(crate) fn reach_sbc(&mut self, frame: Frame) {
-        if let Some(node) = self.holder_of(frame.to.ip()) {
+        let holder = self.holder_of(frame.to.ip());
+        if let Some(node) = holder.filter(|node| !self.ailments.is_offline(*node)) {
             sockets::with(|sockets| sockets.deliver(node, frame));
             self.send_frames(node);
             self.turn(node);
