@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use sbc_edge::floating::{Lifetime, Mac, Placed};
-use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices};
+use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices, Link};
 
 use crate::clock::{ms, now};
 use crate::plan::Bug;
@@ -133,8 +133,8 @@ impl Devices for Netlink {
         report
     }
 
-    fn has_carrier(&self, _: &str) -> bool {
-        !self.kernel.addresses().lacks_carrier
+    fn link(&self, _: &str) -> Link {
+        if self.kernel.addresses().lacks_carrier { Link::NoCarrier } else { Link::Up }
     }
 
     /// No machine outside the cluster has a floating address.

@@ -174,7 +174,9 @@ async fn request_join(
         Ok(Err(status)) if status.code() == Code::Unimplemented => {
             Err(Refusal::Final(status.message().to_owned()))
         }
-        Ok(Err(status)) => Err(Refusal::Later(status.to_string())),
+        Ok(Err(status)) => {
+            Err(Refusal::Later(format!("cannot admit this node now: {}", status.message())))
+        }
         Err(_) => Err(Refusal::Later("timeout".to_owned())),
     }
 }

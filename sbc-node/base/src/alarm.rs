@@ -64,8 +64,8 @@ kinds! {
     Quorum = "quorum", "SbcNoQuorum";
     /// A device of floating addresses.
     ///
-    /// - `a device of floating addresses has no carrier`: the node gives calls and addresses to the
-    ///   others
+    /// - `a device of floating addresses has no carrier:` …, `a device of floating addresses is missing:` …:
+    ///   the text names the device; the node gives calls and addresses to the others
     Link = "link", "SbcAlarm";
     /// A floating address that the node cannot serve.
     ///
@@ -213,6 +213,11 @@ kinds! {
     /// - `disk of DIRECTORY:` …: that disk has lost data within the last hour, which the node
     ///   [writes again](membership.md#disks)
     Disk = "disk", "SbcAlarm";
+    /// No other node is ready to take over from this one.
+    ///
+    /// - `no standby:` …: all other nodes are down, drained or still joining, or so many members are
+    ///   down that the rest would have no majority without this node
+    Standby = "standby", "SbcAlarm";
 }
 
 impl AlarmKind {

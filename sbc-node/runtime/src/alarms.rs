@@ -164,7 +164,7 @@ impl Evidence {
                 Some(RegistrationState::Standby) => is_within(FIRST_ATTEMPTS),
                 Some(_) | None => false,
             },
-            AlarmKind::Node => self.lacks_lease,
+            AlarmKind::Node | AlarmKind::Standby => self.lacks_lease,
             AlarmKind::Records => !self.is_confirmed && self.awaits_first_cdr,
             AlarmKind::CdrCopies => is_within(FIRST_COPIES),
             AlarmKind::Drift | AlarmKind::Snmp => is_within(FIRST_COMPARISONS),
@@ -262,7 +262,7 @@ mod tests {
     fn an_alarm_lasts_at_any_time_while_its_subject_is_not_checked() {
         let later = Evidence { uptime: FIRST_COPIES, is_confirmed: true, ..Evidence::default() };
         assert_eq!(undecided(Evidence { awaits_probes: true, ..later }), ["trunk"]);
-        assert_eq!(undecided(Evidence { lacks_lease: true, ..later }), ["node"]);
+        assert_eq!(undecided(Evidence { lacks_lease: true, ..later }), ["node", "standby"]);
         let with = |state| undecided(Evidence { registration: Some(state), ..later });
         assert_eq!(with(RegistrationState::Trying), ["registration"]);
         assert!(with(RegistrationState::Registered).is_empty());

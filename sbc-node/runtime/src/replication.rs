@@ -1,6 +1,7 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
 mod moving_away;
+mod standby_alarm;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -609,7 +610,10 @@ impl Component for Replication {
 
     fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.ended.alarm().into_iter().collect();
-        if !self.handle.lease_valid() {
+        if self.handle.lease_valid() {
+            let (id, voters) = (self.handle.id(), self.handle.status().core.voters);
+            alarms.extend(self.handle.read(|tables| standby_alarm::check(tables, id, &voters)));
+        } else {
             let problem = "calls are unprotected, floating addresses are given up";
             alarms.push(Alarm::new(AlarmKind::Quorum, "no quorum", problem));
         }
@@ -638,8 +642,8 @@ impl Component for Replication {
         }
         let status = self.taken.status();
         if status.is_link_lost {
-            let text = "a device of floating addresses has no carrier";
-            alarms.push(Alarm::of_kind(AlarmKind::Link, text));
+            let faults: Vec<String> = status.link_faults.iter().map(ToString::to_string).collect();
+            alarms.push(Alarm::of_kind(AlarmKind::Link, faults.join("; ")));
         }
         let problems = status.address_problems.iter();
         alarms.extend(problems.map(|problem| Alarm::of_kind(AlarmKind::Address, problem)));

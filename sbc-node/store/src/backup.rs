@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{Command, Handle, Item, ItemRows, ROWS_MAX, RowWrite, Version, Versions};
+use sbc_cluster::{Command, Handle, Item, ItemRows, ROWS_MAX, RowWrite, Table, Version, Versions};
 use sbc_versions::{Backup, BackupError};
 
 use crate::item_kinds::{self, Content, KINDS};
@@ -25,6 +25,8 @@ const BATCH_BYTES: usize = 128 * 1024;
 pub struct State {
     versions: Versions,
     items: ItemRows,
+    has_calls: bool,
+    has_registrations: bool,
 }
 
 impl State {
@@ -32,6 +34,8 @@ impl State {
         handle.read(|tables| State {
             versions: tables.versions().clone(),
             items: tables.freeze_items(),
+            has_calls: tables.len(Table::Dialogs) > 0,
+            has_registrations: tables.len(Table::Bindings) > 0,
         })
     }
 
@@ -59,6 +63,23 @@ impl State {
             (Bytes::copy_from_slice(name), Bytes::from_owner(value.clone()))
         });
         Ok((Backup::new(time_ms, &self.versions, items.collect())?, unknown))
+    }
+
+    /// The signs that the cluster is in use. A restore that was interrupted has brought users back,
+    /// so their calls and registrations do not count against its repetition.
+    fn signs_of_use(&self, is_repetition: bool) -> Vec<&'static str> {
+        let mut signs = Vec::new();
+        if self.has_calls && !is_repetition {
+            signs.push("calls");
+        }
+        if self.has_registrations && !is_repetition {
+            signs.push("registrations");
+        }
+        // A new cluster makes its first version by itself, from the file of a node.
+        if self.versions.number() > 1 {
+            signs.push("a changed configuration");
+        }
+        signs
     }
 
     /// The kinds of customers that it has, apart from the items in `restored`.
@@ -106,6 +127,12 @@ fn count(content: Content, value: &[u8]) -> usize {
 pub enum RestoreRefusal {
     #[error("a backup is restored into a new cluster only, and this one has {}", .0.join(", "))]
     HasCustomers(Vec<&'static str>),
+    #[error(
+        "this cluster is in use: it has {}. A restore would replace all its versions of the \
+         configuration; add --force if you mean this cluster",
+        .0.join(", ")
+    )]
+    InUse(Vec<&'static str>),
     #[error("a change of the configuration waits for its confirmation")]
     Unconfirmed,
     #[error(transparent)]
@@ -169,11 +196,12 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Reads and checks the file of a backup. It writes nothing.
+    /// Reads and checks the file of a backup. It writes nothing. `force` admits a cluster that is in
+    /// use, but none with customers, whose rows would mix with those of the backup.
     ///
     /// # Errors
     /// The file cannot be used, or the cluster is not new.
-    pub fn plan(file: &[u8], state: &State) -> Result<Restore, RestoreRefusal> {
+    pub fn plan(file: &[u8], state: &State, force: bool) -> Result<Restore, RestoreRefusal> {
         let backup = Backup::decode(file)?;
         let is_saved =
             |name| item_kinds::index_of(name).is_some_and(|at| KINDS[at].saved.is_some());
@@ -204,6 +232,10 @@ impl Restore {
         }
         if !customers.is_empty() {
             return Err(RestoreRefusal::HasCustomers(customers));
+        }
+        let signs = state.signs_of_use(earlier.is_some());
+        if !signs.is_empty() && !force {
+            return Err(RestoreRefusal::InUse(signs));
         }
         // Numbers only rise, because nodes and clients compare them.
         let parent = state.versions.number();
@@ -290,7 +322,7 @@ fn shifted(version: &Version, number: u64, last: &Version) -> Version {
 
 #[cfg(test)]
 mod tests {
-    use sbc_cluster::Change;
+    use sbc_cluster::{AorKey, Change, DialogKey};
     use sbc_versions::{Bundle, fetch};
 
     use super::*;
@@ -339,7 +371,11 @@ mod tests {
         }
 
         fn plan(&self, file: &[u8]) -> Result<Restore, RestoreRefusal> {
-            Restore::plan(file, &State::of(&self.handle))
+            Restore::plan(file, &State::of(&self.handle), false)
+        }
+
+        fn plan_by_force(&self, file: &[u8]) -> Result<Restore, RestoreRefusal> {
+            Restore::plan(file, &State::of(&self.handle), true)
         }
 
         fn documents(&self) -> Vec<(u64, String)> {
@@ -362,7 +398,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_restore_goes_on_after_each_interruption_and_is_done_once() {
         let (file, new) = (file().await, Member::with(&["seed", "trial"]).await);
-        let plan = || new.plan(&file).expect("admitted");
+        let plan = || new.plan_by_force(&file).expect("admitted");
         patiently(async || plan().write_items(&new.store).await).await;
         assert_eq!(plan().remaining, Remaining::All { parent: 2 }, "its own numbers do not count");
         patiently(async || match plan().remaining {
@@ -401,6 +437,21 @@ mod tests {
         new.put("blocked/b/001", Some("+493\t\n")).await;
         new.apply(Bundle { provisioned: "[[trunk]]".to_owned(), ..Bundle::default() }).await;
         let has = vec!["provisioned trunks or groups", "blocked callers"];
-        assert_eq!(new.plan(&file).err(), Some(RestoreRefusal::HasCustomers(has)));
+        assert_eq!(new.plan_by_force(&file).err(), Some(RestoreRefusal::HasCustomers(has)));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cluster_in_use_is_overwritten_only_by_force() {
+        let (file, live) = (file().await, Member::with(&["seed"]).await);
+        assert!(live.plan(&file).is_ok());
+        let call = Command::put_dialog(DialogKey([1; 16]), 0, &[], Bytes::new());
+        let contact = Command::put_binding(AorKey([1; 16]), 1, REPEAT_WITHIN, false, Bytes::new());
+        for command in [call, contact] {
+            patiently(async || live.store.write(command.clone()).await).await;
+        }
+        live.apply(Bundle { document: "changed".to_owned(), ..Bundle::default() }).await;
+        let signs = vec!["calls", "registrations", "a changed configuration"];
+        assert_eq!(live.plan(&file).err(), Some(RestoreRefusal::InUse(signs)));
+        assert_eq!(live.plan_by_force(&file).map(|restore| restore.number()), Ok(3));
     }
 }

@@ -100,7 +100,7 @@ async fn create(
 
 async fn restore(
     context: Arc<Context>,
-    pb::RestoreBackupRequest { data, dry_run }: pb::RestoreBackupRequest,
+    pb::RestoreBackupRequest { data, dry_run, force }: pb::RestoreBackupRequest,
 ) -> Result<pb::RestoreBackupReply, Status> {
     let cluster = cluster(&context)?;
     cluster.versions.check_format().map_err(ChangeError::from)?;
@@ -108,7 +108,7 @@ async fn restore(
         return Err(Status::unavailable("no majority of the cluster confirms this node"));
     }
     let state = State::of(&cluster.handle);
-    let (restore, bundle, mut summary) = off_thread(move || plan(&data, &state)).await?;
+    let (restore, bundle, mut summary) = off_thread(move || plan(&data, &state, force)).await?;
     if let Some(bundle) = bundle {
         check_on_all_nodes(&context, bundle).await?;
     }
@@ -134,12 +134,13 @@ async fn restore(
 fn plan(
     file: &[u8],
     state: &State,
+    force: bool,
 ) -> Result<(Restore, Option<Bundle>, pb::BackupSummary), Status> {
-    let restore = Restore::plan(file, state).map_err(|refusal| match refusal {
+    let restore = Restore::plan(file, state, force).map_err(|refusal| match refusal {
         RestoreRefusal::Backup(_) => Status::invalid_argument(refusal.to_string()),
-        RestoreRefusal::HasCustomers(_) | RestoreRefusal::Unconfirmed => {
-            Status::failed_precondition(refusal.to_string())
-        }
+        RestoreRefusal::HasCustomers(_)
+        | RestoreRefusal::InUse(_)
+        | RestoreRefusal::Unconfirmed => Status::failed_precondition(refusal.to_string()),
     })?;
     let last = match restore.remaining {
         Remaining::All { .. } => restore.backup.versions().last(),

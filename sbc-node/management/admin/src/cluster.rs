@@ -102,6 +102,8 @@ async fn status(
     };
     let nodes = status.nodes.iter().map(|(id, node)| {
         let peer = status.peers.iter().find(|p| p.node == *id);
+        let is_drained = matches!(node.state, NodeState::Draining | NodeState::Drained);
+        let drain_reason = handle.read(|tables| tables.automatic_drain(*id)).filter(|_| is_drained);
         pb::ClusterNode {
             id: id.0,
             name: node.name.clone(),
@@ -114,6 +116,7 @@ async fn status(
             connected: peer.map_or(*id == handle.id(), |p| p.connected),
             rtt_us: peer.map_or(0, |p| p.rtt_us),
             lag_bytes: peer.map_or(0, |p| p.lag_bytes),
+            drain_reason: drain_reason.map(|reason| reason.to_string()).unwrap_or_default(),
         }
     });
     // Removed nodes that still count for the majority.

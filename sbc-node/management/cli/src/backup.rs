@@ -55,9 +55,16 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(data)
 }
 
-pub(super) async fn restore(channel: Channel, path: &Path, dry_run: bool, json: bool) -> Done {
+/// Sends `options` with the contents of the file.
+pub(super) async fn restore(
+    channel: Channel,
+    path: &Path,
+    options: pb::RestoreBackupRequest,
+    json: bool,
+) -> Done {
     let data = read(path).map_err(|error| Failure::of_file(path, &error))?.into();
-    let request = pb::RestoreBackupRequest { data, dry_run };
+    let dry_run = options.dry_run;
+    let request = pb::RestoreBackupRequest { data, ..options };
     let reply =
         client!(BackupClient, channel).restore(request).await.map_err(failure)?.into_inner();
     let summary = reply.summary.clone().unwrap_or_default();

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use super::change::show_change;
 use super::drain::{self, Order};
 use super::run::{Done, show};
-use super::{Failure, backup, cloud, output};
+use super::{Failure, backup, cloud, cluster_status};
 
 #[derive(Subcommand)]
 pub(super) enum Cluster {
@@ -104,6 +104,10 @@ pub(super) enum Cluster {
         /// Make all checks and show what the file holds, but restore nothing.
         #[arg(long)]
         dry_run: bool,
+        /// Restore although the cluster has calls, registrations or a changed configuration. Its
+        /// versions are lost.
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -275,11 +279,11 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
     match command {
         Cluster::Status => {
             let reply = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
-            show(json, &reply, status)
+            show(json, &reply, cluster_status::print)
         }
         Cluster::Members => {
             let reply = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
-            show(json, &reply.nodes, |nodes| members(nodes).print())
+            show(json, &reply.nodes, |_| cluster_status::members(&reply).print())
         }
         Cluster::Leave { timeout } => {
             let status = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
@@ -332,58 +336,13 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
             show(json, &reply, done(format!("node {node} leads")))
         }
         Cluster::Backup { file } => backup::create(channel, &file, json).await,
-        Cluster::Restore { file, dry_run } => backup::restore(channel, &file, dry_run, json).await,
+        Cluster::Restore { file, dry_run, force } => {
+            let request = pb::RestoreBackupRequest { dry_run, force, ..Default::default() };
+            backup::restore(channel, &file, request, json).await
+        }
         Cluster::Snapshot => {
             let reply = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
             show(json, &reply, done("snapshot written".to_owned()))
         }
     }
-}
-
-fn status(reply: &pb::ClusterStatusReply) {
-    let quorum = if reply.quorum { "quorum" } else { "NO QUORUM" };
-    println!("node {} of {}, leader {}, {quorum}", reply.id, reply.nodes.len(), reply.leader);
-    println!(
-        "  term {}, applied {} of {}, digest {}",
-        reply.term, reply.applied, reply.last, reply.digest
-    );
-    println!(
-        "  {} dialogs, log {} bytes, snapshot at {}, format {}",
-        reply.dialogs, reply.log_bytes, reply.snapshot, reply.format
-    );
-    println!();
-    members(&reply.nodes).print();
-    if !reply.addresses.is_empty() {
-        let in_cloud = if reply.cloud.is_empty() { 0 } else { cloud::TITLES.len() };
-        let mut titles = vec!["floating address", "group", "holder"];
-        titles.extend(cloud::TITLES.into_iter().take(in_cloud));
-        let mut rows = output::table(&titles);
-        for address in &reply.addresses {
-            let holder = if address.holder == 0 { "-".into() } else { address.holder.to_string() };
-            let mut cells = vec![address.address.clone(), address.group.to_string(), holder];
-            cells.extend(cloud::cells(reply, address.group).into_iter().take(in_cloud));
-            rows.add_row(cells);
-        }
-        println!();
-        rows.print();
-    }
-}
-
-fn members(nodes: &[pb::ClusterNode]) -> crate::terminal::Table {
-    let mut rows =
-        output::table(&["id", "name", "address", "state", "role", "dialogs", "rtt", "lag"]);
-    for node in nodes {
-        let rtt = if node.connected { format!("{} us", node.rtt_us) } else { "-".to_owned() };
-        rows.add_row([
-            node.id.to_string(),
-            node.name.clone(),
-            node.address.clone(),
-            node.state.clone(),
-            node.role.clone(),
-            node.dialogs.to_string(),
-            rtt,
-            format!("{} B", node.lag_bytes),
-        ]);
-    }
-    rows
 }

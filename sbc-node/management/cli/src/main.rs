@@ -20,6 +20,7 @@ mod certificates;
 mod change;
 mod cloud;
 mod cluster;
+mod cluster_status;
 mod drain;
 mod erase;
 mod explain;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::contract::Link;
+
 /// An open file follows its device to another name or namespace, so it is trusted only for this long.
 const OPEN_FOR: Duration = Duration::from_secs(1);
 
@@ -25,18 +27,19 @@ impl Default for Carriers {
 }
 
 impl Carriers {
-    /// A device that is down or missing has no carrier.
-    pub(super) fn is_up(&self, now: Instant, device: &str) -> bool {
+    pub(super) fn link(&self, now: Instant, device: &str) -> Link {
         let mut open = self.open.lock();
         if open.get(device).is_some_and(|(file, at)| now < *at + OPEN_FOR && shows_carrier(file)) {
-            return true;
+            return Link::Up;
         }
         // Another device may have the name by now.
         open.remove(device);
-        let Ok(file) = File::open(self.folder.join(device).join("carrier")) else { return false };
-        let is_up = shows_carrier(&file);
+        let Ok(file) = File::open(self.folder.join(device).join("carrier")) else {
+            return Link::Missing;
+        };
+        let link = if shows_carrier(&file) { Link::Up } else { Link::NoCarrier };
         open.insert(device.to_owned(), (file, now));
-        is_up
+        link
     }
 }
 
@@ -62,14 +65,18 @@ mod tests {
             fs::write(device.join("carrier"), text).unwrap();
         };
         let now = Instant::now();
-        for (text, is_up) in [("1\n", true), ("0\n", false), ("1\n", true), ("0\n", false)] {
+        for (text, link) in [("1\n", Link::Up), ("0\n", Link::NoCarrier)].repeat(2) {
             set(text);
-            assert_eq!(carriers.is_up(now, "eth0"), is_up);
+            assert_eq!(carriers.link(now, "eth0"), link);
         }
         fs::remove_dir_all(&device).unwrap();
         set("1\n");
-        assert!(carriers.is_up(now, "eth0"), "the device was made again");
+        assert_eq!(carriers.link(now, "eth0"), Link::Up, "the device was made again");
         fs::rename(&device, folder.path().join("eth1")).unwrap();
-        assert!(!carriers.is_up(now + OPEN_FOR, "eth0"), "the device has another name");
+        assert_eq!(
+            carriers.link(now + OPEN_FOR, "eth0"),
+            Link::Missing,
+            "the device has another name"
+        );
     }
 }

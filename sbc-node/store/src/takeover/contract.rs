@@ -67,7 +67,7 @@ pub trait Host {
     fn has_ended(&self, call: CallId) -> bool;
     /// Its end, if that was in another process.
     fn end_elsewhere(&self, call: CallId) -> Option<EndElsewhere>;
-    fn has_carrier(&self, device: &str) -> bool;
+    fn link(&self, device: &str) -> Link;
     /// Whether the channel to another member is open.
     fn is_connected(&self, node: NodeId) -> bool;
     /// Whether an operator or the stop of the process has closed the node to new calls.
@@ -80,6 +80,30 @@ pub trait Host {
     /// That time minus the cluster's clock, if it is known.
     fn clock_offset_ms(&self) -> Option<i64> {
         None
+    }
+}
+
+/// The state of a network device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Up,
+    /// The device is down, or its cable or switch port is.
+    NoCarrier,
+    /// No device has the name.
+    Missing,
+}
+
+/// A device of floating addresses whose link is not up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkFault {
+    pub device: String,
+    pub is_missing: bool,
+}
+
+impl fmt::Display for LinkFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let problem = if self.is_missing { "is missing" } else { "has no carrier" };
+        write!(f, "a device of floating addresses {problem}: {}", self.device)
     }
 }
 
@@ -190,8 +214,10 @@ pub struct Status {
     pub address_errors: u64,
     /// Addresses kept or taken although the confirmation of the lease was older than it should be.
     pub address_late: u64,
-    /// Whether a device of a floating address has no carrier.
+    /// Whether a device of a floating address is missing or has no carrier.
     pub is_link_lost: bool,
+    /// The devices that have failed last. They count only while `is_link_lost`.
+    pub link_faults: Vec<LinkFault>,
     /// The driver passes it to the cluster, which reports it with each lease request.
     pub condition: Condition,
     /// Whether no other node could take the calls of a drain: this node has them back, and accepts

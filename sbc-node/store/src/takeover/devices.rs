@@ -12,12 +12,12 @@ use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
 
 use super::addresses::lifetime;
 use super::carriers::Carriers;
-use super::contract::{DeviceOrder, DeviceReport};
+use super::contract::{DeviceOrder, DeviceReport, Link};
 
 /// The devices of the floating addresses.
 pub trait Devices {
     fn execute(&mut self, order: DeviceOrder) -> impl Future<Output = DeviceReport>;
-    fn has_carrier(&self, device: &str) -> bool;
+    fn link(&self, device: &str) -> Link;
     /// Asks for an address on its device. Returns the machine that has answered since the last call.
     fn probe(&mut self, placed: &Placed) -> Option<Mac>;
     fn end_probe(&mut self, address: IpAddr);
@@ -105,8 +105,8 @@ impl Devices for KernelDevices {
         }
     }
 
-    fn has_carrier(&self, device: &str) -> bool {
-        self.carriers.is_up(Instant::now(), device)
+    fn link(&self, device: &str) -> Link {
+        self.carriers.link(Instant::now(), device)
     }
 }
 
@@ -115,9 +115,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_has_a_carrier_and_a_missing_device_has_none() {
+    fn loopback_has_a_carrier_and_an_unknown_device_is_missing() {
         let devices = KernelDevices::default();
-        assert!(devices.has_carrier("lo"));
-        assert!(!devices.has_carrier("no-such-device"));
+        assert_eq!(devices.link("lo"), Link::Up);
+        assert_eq!(devices.link("no-such-device"), Link::Missing);
     }
 }

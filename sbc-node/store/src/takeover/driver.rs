@@ -18,7 +18,7 @@ use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
 use sbc_edge::shard::delivery::{Delivery, EndElsewhere};
 use tokio::sync::{Notify, mpsc};
 
-use super::contract::{Host, Input, Output, Settings, Status};
+use super::contract::{Host, Input, Link, Output, Settings, Status};
 use super::devices::Devices;
 use super::machine::Takeover;
 use super::version_gate::OwnVersion;
@@ -134,8 +134,8 @@ impl<D: Devices> Host for NodeHost<D> {
         self.delivery.end_elsewhere(call)
     }
 
-    fn has_carrier(&self, device: &str) -> bool {
-        self.devices.has_carrier(device)
+    fn link(&self, device: &str) -> Link {
+        self.devices.link(device)
     }
 
     fn is_connected(&self, node: NodeId) -> bool {

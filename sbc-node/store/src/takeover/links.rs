@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::contract::Host;
+use super::contract::{Host, Link, LinkFault};
+use super::step::Step;
 
 /// Shorter losses of a link are ignored.
 const LOST_FOR: Duration = Duration::from_millis(200);
@@ -28,9 +29,18 @@ impl Links {
         Links { devices: devices.collect(), is_lost: false, differs_since: None }
     }
 
-    /// Reads the devices, and returns whether a link counts as lost.
-    pub(super) fn look(&mut self, now: Instant, host: &impl Host) -> bool {
-        self.judge(now, self.devices.iter().any(|device| !host.has_carrier(device)))
+    /// Reads the devices, and notes in the status whether a link counts as lost.
+    pub(super) fn look(&mut self, step: &mut Step<'_, impl Host>) {
+        let fault = |device: &String| match step.host.link(device) {
+            Link::Up => None,
+            link => Some(LinkFault { device: device.clone(), is_missing: link == Link::Missing }),
+        };
+        let faults: Vec<LinkFault> = self.devices.iter().filter_map(fault).collect();
+        step.status.is_link_lost = self.judge(step.now, !faults.is_empty());
+        // The alarm still names the devices while the links have to prove that they are back.
+        if !faults.is_empty() {
+            step.status.link_faults = faults;
+        }
     }
 
     fn judge(&mut self, now: Instant, is_down: bool) -> bool {

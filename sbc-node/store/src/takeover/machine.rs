@@ -265,7 +265,7 @@ impl Parts {
         let is_tick = step.now >= self.tick_at;
         if is_tick {
             self.tick_at = step.now + TICK;
-            step.status.is_link_lost = self.links.look(step.now, step.host);
+            self.links.look(step);
         }
         self.log_states(step);
         self.follow_quorum(step);

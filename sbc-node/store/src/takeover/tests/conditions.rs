@@ -22,6 +22,19 @@ fn no_node_is_drained_while_all_have_lost_their_link() {
 }
 
 #[test]
+fn the_device_of_a_lost_link_is_named_until_the_link_counts_as_back() {
+    let mut w = World::new(&[ONE]);
+    for has_carrier in [false, true] {
+        w.node(1).has_carrier = has_carrier;
+        w.run_ms(1_000);
+        let status = w.node(1).machine.status();
+        let faults = Vec::from_iter(status.link_faults.iter().map(ToString::to_string));
+        assert!(status.is_link_lost);
+        assert_eq!(faults, ["a device of floating addresses has no carrier: eth0"]);
+    }
+}
+
+#[test]
 fn an_impaired_node_serves_while_it_is_the_only_one() {
     let mut w = World::new(&[ONE, ONE]);
     let call = w.answer(1, 7, 1);

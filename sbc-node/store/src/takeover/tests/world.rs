@@ -18,7 +18,7 @@ use sbc_edge::transport::tcp::AddressLoss;
 
 use crate::replicated_call::{self, RecordError};
 use crate::takeover::{
-    DeviceOrder, DeviceReport, Host, Input, Output, OwnVersion, Purpose, Settings, Takeover,
+    DeviceOrder, DeviceReport, Host, Input, Link, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
 /// The cluster's clock, which stands still.
@@ -118,8 +118,8 @@ impl Host for NodeHost<'_> {
         self.ends_elsewhere.get(&call).copied()
     }
 
-    fn has_carrier(&self, _: &str) -> bool {
-        self.has_carrier
+    fn link(&self, _: &str) -> Link {
+        if self.has_carrier { Link::Up } else { Link::NoCarrier }
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
