@@ -79,34 +79,65 @@ impl fmt::Display for Impairments {
     }
 }
 
+/// Whether the node's own operator lets it take new calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Admission {
+    #[default]
+    Open,
+    /// An operator has closed the node. It serves only as the last resort.
+    Closed,
+    /// The process is stopping, and must get no calls at all.
+    Stopping,
+}
+
 /// The report of a node. The default is a sound node, and stands for a node of an earlier release,
 /// which reports nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     pub impairments: Impairments,
-    /// An operator or the stop of the process has closed the node to new calls.
-    pub is_closed: bool,
+    pub admission: Admission,
 }
 
 impl Condition {
     /// The width of a packed condition.
     pub(crate) const BITS: u32 = 9;
-    const CLOSED: u16 = 1 << Impairments::BITS;
 
     pub(crate) fn is_impaired(self) -> bool {
         !self.impairments.is_empty()
     }
 
     pub(crate) fn pack(self) -> u16 {
-        let closed = if self.is_closed { Condition::CLOSED } else { 0 };
-        closed | u16::from(self.impairments.bits())
+        let admission = match self.admission {
+            Admission::Open => 0,
+            Admission::Closed => 1,
+            Admission::Stopping => 2,
+        };
+        admission << Impairments::BITS | u16::from(self.impairments.bits())
     }
 
     pub(crate) fn unpack(word: u16) -> Condition {
         let [low, _] = word.to_le_bytes();
-        Condition {
-            impairments: Impairments::from_bits(low),
-            is_closed: word & Condition::CLOSED != 0,
+        let admission = match word >> Impairments::BITS {
+            0 => Admission::Open,
+            1 => Admission::Closed,
+            _ => Admission::Stopping,
+        };
+        Condition { impairments: Impairments::from_bits(low), admission }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_survives_packing_also_with_the_impairments_of_a_later_release() {
+        for admission in [Admission::Open, Admission::Closed, Admission::Stopping] {
+            for bits in 0..1 << Impairments::BITS {
+                let condition = Condition { impairments: Impairments(bits), admission };
+                assert!(condition.pack() < 1 << Condition::BITS);
+                assert_eq!(Condition::unpack(condition.pack()), condition);
+            }
         }
     }
 }

@@ -53,7 +53,7 @@ pub use backlog::{Backlog, BacklogMeter};
 pub use channel::{Caller, Connection, PeerStatus, RelayError};
 pub use cluster::Cluster;
 pub use command::Command;
-pub use condition::{Condition, Impairment, Impairments};
+pub use condition::{Admission, Condition, Impairment, Impairments};
 pub use config::{Config, Discovery, Etcd, Limits, Origin, Timing};
 pub use error::{CertificateFault, DiskFault, StartError};
 pub use event::Event;

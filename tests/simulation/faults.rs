@@ -76,7 +76,7 @@ impl World {
         now() >= self.ailments.changed + GRACE && self.has_majority()
     }
 
-    /// Whether a majority is sound, and has a node to which the operator leaves the calls.
+    /// Whether a majority is sound, and has a node that can carry the calls.
     fn has_majority(&self) -> bool {
         let cuts = [Fault::Cut, Fault::Deaf, Fault::Mute, Fault::Full, Fault::PortsBlocked];
         let is_sound = |node: &usize| {
@@ -104,7 +104,8 @@ impl World {
     }
 
     fn is_out_of_service(&self, node: usize) -> bool {
-        self.ailments.has(node, &[Fault::Drain, Fault::Terminate])
+        // A drained node still counts, because it must serve as the last resort.
+        self.ailments.has(node, &[Fault::Terminate])
             || self.ailments.is_offline(node)
             || self.membership.is_leaving(node)
             || self.nodes[node].process().is_some_and(Process::is_terminating)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sbc_cdrs::ended::{HeldCdr, SearchRequest, Settler};
 use sbc_cdrs::writer::{CdrSink, Writer};
 use sbc_cluster::simulated::{Member, Packet, Volume};
-use sbc_cluster::{Handle, NodeId, NodeState};
+use sbc_cluster::{Admission, Handle, NodeId, NodeState};
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, documents};
 use sbc_core::contract::ReplicatedCall;
@@ -375,7 +375,7 @@ impl Process {
 
     pub(crate) fn terminate(&mut self) {
         let replication = Arc::clone(&self.replication);
-        replication.set_closed(true);
+        replication.set_admission(Admission::Stopping);
         let moving = self.runtime.spawn(async move { replication.move_away(MOVE_WITHIN).await });
         self.moving_away = Some(moving);
     }

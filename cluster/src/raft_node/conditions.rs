@@ -49,7 +49,7 @@ impl Reports {
         self.is_ignored = is_ignored;
     }
 
-    /// The mark of an automatic drain has changed.
+    /// The mark of a drain has changed.
     pub(super) fn note_mark(&mut self) {
         self.reviewed = None;
     }
@@ -69,7 +69,7 @@ impl RaftNode {
         }
     }
 
-    /// As a leader: begins or ends the automatic drain of one node.
+    /// As a leader: begins or ends the drain of one node.
     pub(super) fn review_conditions(&mut self) {
         let horizon = self.now.saturating_sub(self.config.lease);
         self.reports.latest.retain(|_, report| report.arrived_at >= horizon);
@@ -87,7 +87,7 @@ impl RaftNode {
         }
     }
 
-    /// As a follower of a leader that ignores conditions: begins or ends this node's automatic drain.
+    /// As a follower of a leader that ignores conditions: begins or ends this node's drain.
     pub(super) fn review_own_condition(&mut self) {
         let has_lease = self.now < self.lease.until();
         let is_ignored = self.reports.is_ignored && !self.is_leader();

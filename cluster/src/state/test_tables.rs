@@ -55,7 +55,7 @@ impl TestTables {
         self.write(node, Command::new(op));
     }
 
-    /// Begins or ends one automatic drain, as the leader does.
+    /// Begins or ends one drain, as the leader does.
     pub fn review_conditions(&mut self, conditions: impl IntoIterator<Item = (NodeId, Condition)>) {
         let commands = self.tables.next_eligibility_change(&Conditions::from_iter(conditions));
         for command in commands {

@@ -199,7 +199,11 @@ impl Context {
             let _ = self.state.compare_exchange(1, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
         if let Some(cluster) = &self.cluster {
-            cluster.set_closed(self.state() != NodeState::Running);
+            cluster.set_admission(match self.state() {
+                NodeState::Running => sbc_cluster::Admission::Open,
+                NodeState::Draining => sbc_cluster::Admission::Closed,
+                NodeState::Stopping => sbc_cluster::Admission::Stopping,
+            });
         }
     }
 
@@ -256,11 +260,17 @@ impl Pages for Context {
     }
 
     fn unready(&self) -> Option<&'static str> {
+        let is_last_resort = self.cluster.as_ref().is_some_and(|it| it.is_last_resort());
         match self.state() {
-            NodeState::Running => self.cluster.as_ref()?.unready().or_else(|| {
-                self.rows.as_ref()?.is_loading().then_some("loading numbers and blocked callers")
-            }),
-            NodeState::Draining => Some("draining"),
+            NodeState::Draining if !is_last_resort => Some("draining"),
+            NodeState::Running | NodeState::Draining => {
+                self.cluster.as_ref()?.unready().or_else(|| {
+                    self.rows
+                        .as_ref()?
+                        .is_loading()
+                        .then_some("loading numbers and blocked callers")
+                })
+            }
             NodeState::Stopping => Some("stopping"),
         }
     }

@@ -18,8 +18,8 @@ use sbc_cdrs::ended::{self, EndedCalls, SearchRequest, Settler};
 use sbc_cdrs::sinks::Sinks;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
-    CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeState,
-    ProposeError, Timer,
+    Admission, CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey,
+    NodeState, ProposeError, Timer,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
 use sbc_core::contract::{Duties, Input, ProxyKey};
@@ -564,8 +564,13 @@ impl Replication {
 
     /// Must be called whenever an operator or the stop of the process closes this node to new
     /// calls, or opens it.
-    pub fn set_closed(&self, closed: bool) {
-        self.taken.set_closed(closed);
+    pub fn set_admission(&self, admission: Admission) {
+        self.taken.set_admission(admission);
+    }
+
+    /// Whether this node serves in spite of an operator's drain, because the others have failed.
+    pub(crate) fn is_last_resort(&self) -> bool {
+        self.handle.read(|tables| tables.is_last_resort(self.handle.id()))
     }
 
     /// Must be called whenever the node has applied a configuration, or has failed at a version.
@@ -579,6 +584,9 @@ impl Replication {
     /// If the cluster cannot commit the change.
     pub async fn take_back_drain(&self) -> Result<(), ProposeError> {
         let id = self.handle.id();
+        if self.is_last_resort() {
+            self.handle.propose(Command::unmark_drain(id)).await?;
+        }
         let state = self.handle.read(|tables| tables.node(id).map(|row| row.state));
         if matches!(state, Some(NodeState::Draining | NodeState::Drained)) {
             self.handle.propose(Command::drain(id, true)).await?;

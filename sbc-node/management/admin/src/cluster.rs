@@ -178,9 +178,14 @@ async fn drain(
 ) -> Result<pb::ClusterDone, Status> {
     let pb::ClusterDrainRequest { node, undo } = request;
     let node = if node == 0 { handle(&context)?.id() } else { NodeId(node) };
-    // The leader would end its own drain as soon as the node has recovered.
-    if !undo && handle(&context)?.read(|tables| tables.automatic_drain(node).is_some()) {
-        propose(&context, Command::unmark_automatic_drain(node)).await?;
+    // The leader would otherwise reverse this command: it ends its own drain when the node has
+    // recovered, and continues a suspended drain when another node is back.
+    let is_marked = handle(&context)?.read(|tables| match undo {
+        true => tables.is_last_resort(node),
+        false => tables.automatic_drain(node).is_some(),
+    });
+    if is_marked {
+        propose(&context, Command::unmark_drain(node)).await?;
     }
     propose(&context, Command::drain(node, undo)).await
 }

@@ -91,6 +91,7 @@ mod tests {
                 state: None,
                 epoch: 0,
                 drains: 0,
+                is_last_resort: false,
                 is_drain_automatic: false,
                 others_serve: true,
                 addresses: [(own, row(moves)), (other, row(next))].into(),

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Command, CommandResult, Condition, Event, NodeId, ProposeError, Tables, Timing};
+use sbc_cluster::{
+    Admission, Command, CommandResult, Condition, Event, NodeId, ProposeError, Tables, Timing,
+};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
@@ -71,7 +73,7 @@ pub trait Host {
     /// Whether the channel to another member is open.
     fn is_connected(&self, node: NodeId) -> bool;
     /// Whether an operator or the stop of the process has closed the node to new calls.
-    fn is_closed(&self) -> bool;
+    fn admission(&self) -> Admission;
     /// The latest verdict of the steward. Read only on a node with a provider.
     fn cloud(&self) -> Arc<Verdict>;
     /// The node's progress with the versions of the configuration.

@@ -67,6 +67,11 @@ impl Drain {
                 }
                 Stage::Inherited
             }
+            (Stage::Inherited, Some(NodeState::Up)) if step.facts.is_last_resort => {
+                // The restart ends a suspended drain too.
+                step.propose(Purpose::Drain, Command::unmark_drain(step.id));
+                Stage::Inherited
+            }
             (_, None | Some(NodeState::Joining | NodeState::Down)) => before,
             (
                 Stage::Leaving { drain: known } | Stage::Released { drain: known },
@@ -84,6 +89,15 @@ impl Drain {
             // The leader looks after the calls that an automatic drain has left here.
             (_, Some(NodeState::Drained)) if step.facts.is_drain_automatic => Stage::Drained,
             (_, Some(NodeState::Drained)) => take_back(step, before),
+            (
+                Stage::Leaving { .. } | Stage::Released { .. } | Stage::Drained | Stage::Stranded,
+                Some(NodeState::Up),
+            ) if step.facts.is_last_resort => {
+                tracing::warn!(
+                    "the other nodes have failed: this drained node serves until one is back"
+                );
+                Stage::Serving
+            }
             (Stage::Stranded, Some(NodeState::Up)) => {
                 repeat(step);
                 Stage::Stranded

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables, Timer};
+use sbc_cluster::{
+    Admission, Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables, Timer,
+};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{AdoptMode, Census, Input as CoreInput, ReplicatedCall};
 use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
@@ -35,7 +37,7 @@ const OFFER_AGAIN: Duration = Duration::from_millis(10);
 pub struct TakeoverHandle {
     status: Mutex<Status>,
     is_removed: AtomicBool,
-    is_closed: AtomicBool,
+    admission: Mutex<Admission>,
     drain_undone: Notify,
     own_version: Mutex<OwnVersion>,
     cloud: ArcSwap<Verdict>,
@@ -76,9 +78,9 @@ impl TakeoverHandle {
     }
 
     /// Sets whether this node refuses new calls because an operator drains it or it stops. The
-    /// cluster does not reopen it then.
-    pub fn set_closed(&self, is_closed: bool) {
-        self.is_closed.store(is_closed, Ordering::Relaxed);
+    /// cluster reopens a drained node only as the last resort.
+    pub fn set_admission(&self, admission: Admission) {
+        *self.admission.lock() = admission;
     }
 
     /// The latest verdict of the steward; empty without a provider.
@@ -142,8 +144,8 @@ impl<D: Devices> Host for NodeHost<D> {
         self.handle.status().peers.iter().any(|peer| peer.node == node && peer.connected)
     }
 
-    fn is_closed(&self) -> bool {
-        self.shared.is_closed.load(Ordering::Relaxed)
+    fn admission(&self) -> Admission {
+        *self.shared.admission.lock()
     }
 
     fn cloud(&self) -> Arc<Verdict> {

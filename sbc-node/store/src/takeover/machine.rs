@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{
-    Command, CommandResult, Condition, Event, Impairment, Impairments, NodeId, NodeState,
-    ProposeError, Table,
+    Admission, Command, CommandResult, Condition, Event, Impairment, Impairments, NodeId,
+    NodeState, ProposeError, Table,
 };
 use sbc_core::contract::{Census, Command as CoreCommand};
 use sbc_edge::cluster::config::OnQuorumLoss;
@@ -381,8 +381,12 @@ impl Parts {
 
     fn refuse_calls(&mut self, step: &mut Step<'_, impl Host>, refuses: bool) {
         self.refuses_calls = refuses;
-        // Only the operator reopens a node that the operator has closed.
-        if refuses || !step.host.is_closed() {
+        let may_open = match step.host.admission() {
+            Admission::Open => true,
+            Admission::Closed => step.facts.is_last_resort,
+            Admission::Stopping => false,
+        };
+        if refuses || may_open {
             step.broadcast(CoreCommand::Drain(refuses));
         }
     }
@@ -442,7 +446,7 @@ fn condition(step: &Step<'_, impl Host>) -> Condition {
     if step.facts.fitness == Fitness::Unconfigured {
         impairments.insert(Impairment::Unconfigured);
     }
-    Condition { impairments, is_closed: step.host.is_closed() }
+    Condition { impairments, admission: step.host.admission() }
 }
 
 /// Without a lease this node may be reading an old log, whose calls have moved on, and its re-INVITEs

@@ -25,6 +25,8 @@ pub(super) struct Facts {
     pub(super) drains: u64,
     /// Whether the leader has begun that drain, because of this node's condition.
     pub(super) is_drain_automatic: bool,
+    /// Whether the leader has suspended an operator's drain, because the other nodes have failed.
+    pub(super) is_last_resort: bool,
     /// Whether another node can take over calls and addresses.
     pub(super) others_serve: bool,
     pub(super) addresses: BTreeMap<IpAddr, Address>,
@@ -50,6 +52,7 @@ impl Facts {
             epoch: tables.node(id).map_or(0, |node| node.epoch),
             drains: tables.node(id).map_or(0, |node| node.drains),
             is_drain_automatic: tables.automatic_drain(id).is_some(),
+            is_last_resort: tables.is_last_resort(id),
             others_serve: tables.nodes().any(|(n, node)| n != id && node.is_eligible()),
             addresses: addresses(tables),
             version: tables.versions().number(),

@@ -1,7 +1,7 @@
 //! The drains that the leader derives from the conditions of the nodes.
 
 use proptest::prelude::*;
-use sbc_cluster::{Command, NodeId, NodeState};
+use sbc_cluster::{Admission, Command, NodeId, NodeState};
 
 use super::world::World;
 use super::{Duration, ONE, REPAIR_MS, TWO_GROUPS, disturb};
@@ -55,9 +55,10 @@ fn a_drain_that_an_operator_has_confirmed_outlasts_the_lost_link() {
         let mut w = World::new(&[ONE, ONE]);
         w.node(1).has_carrier = false;
         w.run_ms(500);
-        w.node(1).is_closed = is_closed;
-        if !is_closed {
-            w.write(2, Command::unmark_automatic_drain(NodeId(1)));
+        if is_closed {
+            w.node(1).admission = Admission::Closed;
+        } else {
+            w.write(2, Command::unmark_drain(NodeId(1)));
         }
         w.node(1).has_carrier = true;
         w.run_ms(BACK_MS);

@@ -4,13 +4,14 @@
 mod cloud;
 mod conditions;
 mod conflicts;
+mod last_resort;
 mod world;
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table, Timing};
+use sbc_cluster::{Admission, Change, Command, Event, NodeId, NodeState, Table, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, GroupChange, ReplicatedEnd};
 use sbc_edge::cluster::keys::dialog_key;
@@ -266,7 +267,7 @@ fn a_regained_quorum_reopens_no_node_that_drains_or_stops() {
         if drains {
             w.write(1, Command::drain(NodeId(1), false));
         }
-        w.node(1).is_closed = is_closed;
+        w.node(1).admission = if is_closed { Admission::Closed } else { Admission::Open };
         w.give(1, Input::Event(Event::QuorumLost));
         assert!(w.node(1).commands.contains(&CoreCommand::Drain(true)));
         w.give(1, Input::Event(Event::QuorumRegained));
@@ -331,6 +332,7 @@ fn the_shards_get_a_group_that_returns_from_another_node_only_with_its_address()
 fn the_shards_learn_that_a_group_returns_if_no_other_node_could_take_it() {
     let mut w = World::new(&[ONE, ONE]);
     let call = w.answer(1, 7, 1);
+    w.node(2).admission = Admission::Stopping;
     w.write(2, Command::drain(NodeId(2), false));
     w.node(1).is_cut_off = true;
     w.run_ms(3_000);

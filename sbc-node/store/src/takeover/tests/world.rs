@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
+use sbc_cluster::{
+    Admission, Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing,
+};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, ReplicatedCall, Written};
 use sbc_edge::cluster::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
@@ -47,7 +49,7 @@ pub(super) struct Node {
     /// Every event is lost.
     pub(super) is_deaf: bool,
     pub(super) has_carrier: bool,
-    pub(super) is_closed: bool,
+    pub(super) admission: Admission,
     pub(super) own_version: OwnVersion,
     pub(super) cloud: Verdict,
     /// Its kernel refuses every order.
@@ -87,7 +89,7 @@ struct NodeHost<'a> {
     confirmed_at: Instant,
     has_carrier: bool,
     connected: &'a [NodeId],
-    is_closed: bool,
+    admission: Admission,
     own_version: OwnVersion,
     cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
@@ -126,8 +128,8 @@ impl Host for NodeHost<'_> {
         self.connected.contains(&node)
     }
 
-    fn is_closed(&self) -> bool {
-        self.is_closed
+    fn admission(&self) -> Admission {
+        self.admission
     }
 
     fn cloud(&self) -> Arc<Verdict> {
@@ -332,7 +334,7 @@ impl World {
                 confirmed_at: node.confirmed_at,
                 has_carrier: node.has_carrier,
                 connected: &connected,
-                is_closed: node.is_closed,
+                admission: node.admission,
                 own_version: node.own_version,
                 clock_offset_ms: node.clock_offset_ms,
                 cloud: &node.cloud,
@@ -377,7 +379,7 @@ impl Node {
             is_stopped: false,
             is_deaf: false,
             has_carrier: true,
-            is_closed: false,
+            admission: Admission::Open,
             own_version: OwnVersion::Independent,
             cloud: Verdict::default(),
             is_broken: false,
