@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use sbc_edge::floating::{Lifetime, Mac, Placed};
-use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices};
+use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices, Link};
 
 use crate::clock::{ms, now};
 use crate::plan::Bug;
@@ -23,6 +23,8 @@ pub(crate) struct Kernel(Arc<Mutex<Addresses>>);
 struct Addresses {
     terms: BTreeMap<IpAddr, Term>,
     added: Vec<IpAddr>,
+    /// Whether the devices towards the phones have lost their carrier.
+    lacks_carrier: bool,
 }
 
 /// The times at which an address leaves its device, and at which the fence silences it.
@@ -64,6 +66,10 @@ impl Kernel {
     /// Whether packets reach an address and leave from it.
     pub(crate) fn answers(&self, address: IpAddr) -> bool {
         self.addresses().answers(address)
+    }
+
+    pub(crate) fn set_carrier(&self, has_carrier: bool) {
+        self.addresses().lacks_carrier = !has_carrier;
     }
 
     /// Removes all floating addresses, as a guardian or a power failure does.
@@ -127,8 +133,8 @@ impl Devices for Netlink {
         report
     }
 
-    fn has_carrier(&self, _: &str) -> bool {
-        true
+    fn link(&self, _: &str) -> Link {
+        if self.kernel.addresses().lacks_carrier { Link::NoCarrier } else { Link::Up }
     }
 
     /// No machine outside the cluster has a floating address.

@@ -1,6 +1,7 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
 mod moving_away;
+mod standby_alarm;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +18,8 @@ use sbc_cdrs::ended::{self, EndedCalls, SearchRequest, Settler};
 use sbc_cdrs::sinks::Sinks;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
-    CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeState,
-    ProposeError, Timer,
+    Admission, CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey,
+    NodeState, ProposeError, Timer,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
 use sbc_core::contract::{Duties, Input, ProxyKey};
@@ -563,8 +564,13 @@ impl Replication {
 
     /// Must be called whenever an operator or the stop of the process closes this node to new
     /// calls, or opens it.
-    pub fn set_closed(&self, closed: bool) {
-        self.taken.set_closed(closed);
+    pub fn set_admission(&self, admission: Admission) {
+        self.taken.set_admission(admission);
+    }
+
+    /// Whether this node serves in spite of an operator's drain, because the others have failed.
+    pub(crate) fn is_last_resort(&self) -> bool {
+        self.handle.read(|tables| tables.is_last_resort(self.handle.id()))
     }
 
     /// Must be called whenever the node has applied a configuration, or has failed at a version.
@@ -578,9 +584,15 @@ impl Replication {
     /// If the cluster cannot commit the change.
     pub async fn take_back_drain(&self) -> Result<(), ProposeError> {
         let id = self.handle.id();
+        if self.is_last_resort() {
+            self.handle.propose(Command::unmark_drain(id)).await?;
+        }
         let state = self.handle.read(|tables| tables.node(id).map(|row| row.state));
         if matches!(state, Some(NodeState::Draining | NodeState::Drained)) {
             self.handle.propose(Command::drain(id, true)).await?;
+        } else {
+            // A drain that has timed out may still be committed. This command follows it in the log.
+            self.handle.submit(Command::drain(id, true), self.timing.propose, drop);
         }
         self.taken.undo_drain();
         Ok(())
@@ -606,7 +618,10 @@ impl Component for Replication {
 
     fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.ended.alarm().into_iter().collect();
-        if !self.handle.lease_valid() {
+        if self.handle.lease_valid() {
+            let (id, voters) = (self.handle.id(), self.handle.status().core.voters);
+            alarms.extend(self.handle.read(|tables| standby_alarm::check(tables, id, &voters)));
+        } else {
             let problem = "calls are unprotected, floating addresses are given up";
             alarms.push(Alarm::new(AlarmKind::Quorum, "no quorum", problem));
         }
@@ -635,8 +650,8 @@ impl Component for Replication {
         }
         let status = self.taken.status();
         if status.is_link_lost {
-            let text = "a device of floating addresses has no carrier";
-            alarms.push(Alarm::of_kind(AlarmKind::Link, text));
+            let faults: Vec<String> = status.link_faults.iter().map(ToString::to_string).collect();
+            alarms.push(Alarm::of_kind(AlarmKind::Link, faults.join("; ")));
         }
         let problems = status.address_problems.iter();
         alarms.extend(problems.map(|problem| Alarm::of_kind(AlarmKind::Address, problem)));

@@ -76,7 +76,12 @@ async fn within(time: Duration, mut met: impl FnMut() -> bool) -> bool {
 }
 
 fn unavailable(error: &ProposeError) -> Status {
-    Status::unavailable(error.to_string())
+    match error {
+        ProposeError::Timeout | ProposeError::NoQuorum => Status::unavailable(format!(
+            "{error}; the command may still take effect, so check `sbcctl cluster status`"
+        )),
+        ProposeError::Overloaded | ProposeError::Stopped => Status::unavailable(error.to_string()),
+    }
 }
 
 async fn status(
@@ -97,6 +102,8 @@ async fn status(
     };
     let nodes = status.nodes.iter().map(|(id, node)| {
         let peer = status.peers.iter().find(|p| p.node == *id);
+        let is_drained = matches!(node.state, NodeState::Draining | NodeState::Drained);
+        let drain_reason = handle.read(|tables| tables.automatic_drain(*id)).filter(|_| is_drained);
         pb::ClusterNode {
             id: id.0,
             name: node.name.clone(),
@@ -109,6 +116,7 @@ async fn status(
             connected: peer.map_or(*id == handle.id(), |p| p.connected),
             rtt_us: peer.map_or(0, |p| p.rtt_us),
             lag_bytes: peer.map_or(0, |p| p.lag_bytes),
+            drain_reason: drain_reason.map(|reason| reason.to_string()).unwrap_or_default(),
         }
     });
     // Removed nodes that still count for the majority.
@@ -170,6 +178,15 @@ async fn drain(
 ) -> Result<pb::ClusterDone, Status> {
     let pb::ClusterDrainRequest { node, undo } = request;
     let node = if node == 0 { handle(&context)?.id() } else { NodeId(node) };
+    // The leader would otherwise reverse this command: it ends its own drain when the node has
+    // recovered, and continues a suspended drain when another node is back.
+    let is_marked = handle(&context)?.read(|tables| match undo {
+        true => tables.is_last_resort(node),
+        false => tables.automatic_drain(node).is_some(),
+    });
+    if is_marked {
+        propose(&context, Command::unmark_drain(node)).await?;
+    }
     propose(&context, Command::drain(node, undo)).await
 }
 

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
+use sbc_cluster::{
+    Admission, Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing,
+};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, ReplicatedCall, Written};
 use sbc_edge::cluster::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
@@ -18,7 +20,7 @@ use sbc_edge::transport::tcp::AddressLoss;
 
 use crate::replicated_call::{self, RecordError};
 use crate::takeover::{
-    DeviceOrder, DeviceReport, Host, Input, Output, OwnVersion, Purpose, Settings, Takeover,
+    DeviceOrder, DeviceReport, Host, Input, Link, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
 /// The cluster's clock, which stands still.
@@ -47,7 +49,7 @@ pub(super) struct Node {
     /// Every event is lost.
     pub(super) is_deaf: bool,
     pub(super) has_carrier: bool,
-    pub(super) is_closed: bool,
+    pub(super) admission: Admission,
     pub(super) own_version: OwnVersion,
     pub(super) cloud: Verdict,
     /// Its kernel refuses every order.
@@ -87,7 +89,7 @@ struct NodeHost<'a> {
     confirmed_at: Instant,
     has_carrier: bool,
     connected: &'a [NodeId],
-    is_closed: bool,
+    admission: Admission,
     own_version: OwnVersion,
     cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
@@ -118,16 +120,16 @@ impl Host for NodeHost<'_> {
         self.ends_elsewhere.get(&call).copied()
     }
 
-    fn has_carrier(&self, _: &str) -> bool {
-        self.has_carrier
+    fn link(&self, _: &str) -> Link {
+        if self.has_carrier { Link::Up } else { Link::NoCarrier }
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
         self.connected.contains(&node)
     }
 
-    fn is_closed(&self) -> bool {
-        self.is_closed
+    fn admission(&self) -> Admission {
+        self.admission
     }
 
     fn cloud(&self) -> Arc<Verdict> {
@@ -248,6 +250,7 @@ impl World {
         let until = self.now + Duration::from_millis(ms);
         while self.now < until {
             self.now += STEP;
+            self.review_conditions();
             for n in 1..=self.nodes.len() {
                 self.renew_lease(n);
                 self.commit(n);
@@ -260,6 +263,12 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Acts as the leader, which knows the conditions of the nodes that reach it.
+    fn review_conditions(&mut self) {
+        let in_contact = self.nodes.iter().filter(|node| !node.is_stopped && !node.is_cut_off);
+        self.log.review_conditions(in_contact.map(|it| (it.id, it.machine.status().condition)));
     }
 
     fn renew_lease(&mut self, n: usize) {
@@ -325,7 +334,7 @@ impl World {
                 confirmed_at: node.confirmed_at,
                 has_carrier: node.has_carrier,
                 connected: &connected,
-                is_closed: node.is_closed,
+                admission: node.admission,
                 own_version: node.own_version,
                 clock_offset_ms: node.clock_offset_ms,
                 cloud: &node.cloud,
@@ -370,7 +379,7 @@ impl Node {
             is_stopped: false,
             is_deaf: false,
             has_carrier: true,
-            is_closed: false,
+            admission: Admission::Open,
             own_version: OwnVersion::Independent,
             cloud: Verdict::default(),
             is_broken: false,
