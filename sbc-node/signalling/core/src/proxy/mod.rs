@@ -33,6 +33,7 @@ mod front;
 mod inherited;
 mod moved;
 mod next_hop;
+mod passwords;
 mod recent;
 mod request;
 mod response;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::cx::Cx;
 use super::next_hop::stands_for;
+use super::passwords::FinalResponse;
 use super::token::{Credentials, ViaToken, concerns};
 use crate::contract::Output;
-use crate::digest::{self, refused_credentials};
 use crate::net::{Destination, Flow, Target};
 use crate::sip::{self, Edit, HeaderName, Limits, Message, NameAddr};
 
@@ -95,13 +95,12 @@ pub(super) fn learn(
 ) {
     let status = response.status().unwrap_or(0);
     let is_register = concerns(response, "REGISTER");
-    // A 403 or 404 to other requests concerns their target, not their sender.
-    if !is_register && !matches!(status, 401 | 407) {
+    if !is_register && !credentials.has_any() {
         return;
     }
     // Some registrars list no binding (against RFC 3261 §10.3), and so grant what the phone has asked for.
     let bindings = request.filter(|_| !response.has(HeaderName::Contact)).unwrap_or(response);
-    let until = (status / 100 == 2).then(|| cx.now + lifetime(bindings));
+    let until = (is_register && status / 100 == 2).then(|| cx.now + lifetime(bindings));
     if let Some(until) = until
         && flow.conn.is_some()
     {
@@ -111,33 +110,7 @@ pub(super) fn learn(
     if !cx.routing.identify(flow).is_some_and(|trunk| trunk.is_open()) {
         return;
     }
-    let source = flow.remote.ip();
-    let login = request.and_then(login_of);
-    if let Some(until) = until {
-        guard.auth_succeeded(source);
-        guard.registered(cx.now, flow, until);
-        if let Some(login) = login {
-            guard.logged_in(cx.now, flow, login, until);
-        }
-    } else if status == 404 {
-        let user = response.to().ok().and_then(|to| to.uri().ok()?.user());
-        guard.unknown_user(cx.now, source, user.unwrap_or(""));
-    } else if refused_credentials(response).is_some_and(|name| credentials.has(name))
-        // Then only its nonce was old. Many servers do not say so by `stale`.
-        && !login.is_some_and(|login| guard.is_logged_in(cx.now, flow, login))
-    {
-        guard.auth_failed(cx.now, source);
-    }
-}
-
-/// The name and realm in the only credentials of a request, and the domain in which a server may look it up.
-fn login_of(request: &Message) -> Option<[&str; 3]> {
-    let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
-    let mut lines = names.into_iter().flat_map(|name| request.lines(name));
-    let (Some(line), None) = (lines.next(), lines.next()) else { return None };
-    let user = if concerns(request, "REGISTER") { request.to() } else { request.from() };
-    let credentials = digest::Credentials::parse(line).ok()?;
-    Some([credentials.username, credentials.realm, user.ok()?.uri().ok()?.host()])
+    FinalResponse { flow, credentials, request, response }.report(guard, cx.now, until);
 }
 
 /// The longest lifetime of the bindings in a REGISTER or its 2xx.

@@ -162,6 +162,10 @@ impl Credentials {
         Credentials(own | flag(request.has(HeaderName::ProxyAuthorization), PROXY_AUTHORIZATION))
     }
 
+    pub(super) fn has_any(self) -> bool {
+        self.0 & (AUTHORIZATION | PROXY_AUTHORIZATION) != 0
+    }
+
     pub(super) fn has(self, name: HeaderName) -> bool {
         let bit =
             if name == HeaderName::Authorization { AUTHORIZATION } else { PROXY_AUTHORIZATION };

@@ -129,6 +129,93 @@ fn an_old_nonce_is_no_wrong_password_while_its_user_is_registered_on_that_flow()
     }
 }
 
+/// A challenge whose nonce is not the one in [`CREDENTIALS`], and that does not say `stale`.
+fn new_challenge(sent: &Sent) -> Text {
+    sent.response(401).with(&CHALLENGE.replace("nonce=\"n", "nonce=\"fresh"))
+}
+
+/// Sends request `n` of the phone, and lets the server answer it.
+fn exchange(w: &mut World, text: &Text, n: usize, response: impl Fn(&Sent) -> Text) {
+    let sent = w.send(PHONE, &text.numbered(n)).0.remove(0);
+    w.send(sent.flow, &response(&sent));
+}
+
+/// A request with the credentials of user `n`.
+fn request_of_user(method: &str, n: usize) -> Text {
+    Text::request(method, PHONE).with(CREDENTIALS).replace("alice", &format!("user{n}"))
+}
+
+#[test]
+fn a_403_to_their_credentials_counts_as_a_wrong_password_with_any_method() {
+    let forbidden = |sent: &Sent| sent.response(403);
+    for is_stateless in [false, true] {
+        for method in ["REGISTER", "INVITE", "SUBSCRIBE", "MESSAGE"] {
+            for header in [CREDENTIALS.to_owned(), format!("Proxy-{CREDENTIALS}")] {
+                let mut w = guarded(is_stateless, |_| {});
+                let text = Text::request(method, PHONE);
+                attempts(&mut w, PHONE, &text, forbidden);
+                assert!(!is_banned(&w, PHONE), "{method} without credentials");
+                attempts(&mut w, PHONE, &text.with(&header), forbidden);
+                assert!(is_banned(&w, PHONE), "{method} {header}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_registered_user_that_dials_barred_numbers_is_not_banned() {
+    let mut w = guarded(false, |_| {});
+    let register = Text::request("REGISTER", PHONE).with(CREDENTIALS);
+    exchange(&mut w, &register, 0, |sent| sent.response(200).with("Expires: 60"));
+    let invite = Text::request("INVITE", PHONE).with(CREDENTIALS);
+    attempts(&mut w, PHONE, &invite, |sent| sent.response(403));
+    assert!(!is_banned(&w, PHONE));
+}
+
+#[test]
+fn an_office_whose_nonces_are_all_stale_is_not_banned() {
+    let blf_key =
+        |n| Text::request("SUBSCRIBE", PHONE).with(CREDENTIALS).replace("bob", &format!("key{n}"));
+    let registrations: Vec<Text> = (0..60).map(|n| request_of_user("REGISTER", n)).collect();
+    let subscriptions: Vec<Text> = (0..60).map(blf_key).collect();
+    for is_stateless in [false, true] {
+        for requests in [&registrations, &subscriptions] {
+            let mut w = guarded(is_stateless, |_| {});
+            // The server forgets its nonces twice. The second time must not count the first.
+            for round in [0, 200] {
+                for (n, text) in requests.iter().enumerate() {
+                    exchange(&mut w, text, round + n, new_challenge);
+                }
+                assert!(!is_banned(&w, PHONE));
+                for (n, text) in requests.iter().enumerate() {
+                    let accepted = |sent: &Sent| sent.response(200).with("Expires: 5");
+                    exchange(&mut w, text, round + 100 + n, accepted);
+                }
+                w.wait_ms(10_000);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_guesser_is_banned_although_each_challenge_has_a_new_nonce() {
+    for is_stateless in [false, true] {
+        let mut w = guarded(is_stateless, |_| {});
+        attempts(&mut w, PHONE, &request_of_user("INVITE", 0), new_challenge);
+        assert!(is_banned(&w, PHONE), "many guesses for one user");
+
+        let mut w = guarded(is_stateless, |_| {});
+        for n in 0..25 {
+            exchange(&mut w, &request_of_user("INVITE", n), n, new_challenge);
+            // Many servers answer OPTIONS without checking its credentials.
+            exchange(&mut w, &request_of_user("OPTIONS", n), 100 + n, |sent| sent.response(200));
+        }
+        w.wait_ms(8_000);
+        exchange(&mut w, &request_of_user("INVITE", 25), 25, new_challenge);
+        assert!(is_banned(&w, PHONE), "one guess for each of many users");
+    }
+}
+
 #[test]
 fn a_repeated_challenge_counts_again_only_on_a_stateless_route() {
     for is_stateless in [false, true] {

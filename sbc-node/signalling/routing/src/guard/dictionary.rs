@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use hashbrown::{DefaultHashBuilder, HashMap};
 use smallvec::SmallVec;
 
+use super::rechallenge::PendingChallenges;
+
 /// The limits at which a source is taken for a dictionary attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DictionaryConfig {
@@ -40,6 +42,7 @@ struct Record {
     failures: u16,
     /// Hashes of the unknown users in its requests.
     users: SmallVec<[u64; 8]>,
+    pending: PendingChallenges,
 }
 
 /// See the module documentation.
@@ -62,6 +65,21 @@ impl Dictionary {
         record.failures = record.failures.saturating_add(1);
         let reached = record.failures >= limit;
         self.forget_if(reached, source)
+    }
+
+    /// Notes a challenge that may mean a wrong password; true if the source reached its limit.
+    pub(super) fn challenged_again(&mut self, now: Instant, source: IpAddr, request: u64) -> bool {
+        let limit = self.config.failures;
+        let record = self.record(now, source);
+        record.failures = record.failures.saturating_add(record.pending.add(now, request));
+        let reached = record.failures >= limit;
+        self.forget_if(reached, source)
+    }
+
+    pub(super) fn retry_accepted(&mut self, source: IpAddr, request: u64) {
+        if let Some(record) = self.sources.get_mut(&source.to_canonical()) {
+            record.pending.accept(request);
+        }
     }
 
     /// Counts a request for a user that does not exist; true if the source reached its limit.
@@ -119,7 +137,12 @@ impl Dictionary {
                 }
             }
         }
-        let fresh = || Record { since: now, failures: 0, users: SmallVec::new() };
+        let fresh = || Record {
+            since: now,
+            failures: 0,
+            users: SmallVec::new(),
+            pending: PendingChallenges::default(),
+        };
         let record = self.sources.entry(source).or_insert_with(fresh);
         if over(record) {
             *record = fresh();

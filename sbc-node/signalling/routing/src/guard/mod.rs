@@ -20,6 +20,7 @@ mod nets;
 mod overload;
 mod pike;
 mod rate;
+mod rechallenge;
 mod refusal_log;
 mod scanner;
 mod stripe;
