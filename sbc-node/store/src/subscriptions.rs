@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Command, Handle};
 use sbc_core::contract::ReplicatedSubscription;
+use sbc_core::registrar::PasswordId;
 use sbc_core::sip::{Limits, parse};
 use sbc_proto::record::v1 as wire;
 
@@ -81,6 +82,7 @@ fn encode(record: &ReplicatedSubscription, clock: RowClock) -> Bytes {
         shard_hash: record.shard_hash,
         a: Some(leg_out(&record.a)),
         b: Some(leg_out(&record.b)),
+        password_id: record.password.map(PasswordId::to_stored),
         written_ms: record.written_ms,
         until_ms: record.until_ms,
         clock_offset_ms: clock.offset_ms,
@@ -98,6 +100,7 @@ fn decode(value: &[u8], clock: RowClock) -> Result<ReplicatedSubscription, Recor
         shard_hash: record.shard_hash,
         a: leg_in(record.a.ok_or(RecordError::Missing("subscriber"))?)?,
         b: leg_in(record.b.ok_or(RecordError::Missing("notifier"))?)?,
+        password: PasswordId::from_stored(record.password_id),
         written_ms: clock.read(record.written_ms, record.clock_offset_ms),
         until_ms: clock.read(record.until_ms, record.clock_offset_ms),
     })
@@ -153,6 +156,7 @@ mod tests {
             shard_hash: 0xdead_beef,
             a: leg("deadbeef012345678900"),
             b: leg("deadbeef012345678901"),
+            password: PasswordId::from_stored(Some(7)),
             written_ms: 1_766_000_000_000,
             until_ms: 1_766_000_007_232,
         };

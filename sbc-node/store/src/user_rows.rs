@@ -9,6 +9,7 @@ use sbc_core::presence::{
     CallPhase, Document, Envelope, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage,
     Tuple, UserCall, Value, WatcherRoute,
 };
+use sbc_core::registrar::PasswordId;
 use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
@@ -160,6 +161,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
         natted: held.way.natted,
         version: held.version,
         lifetime_s: held.lifetime_s,
+        password_id: held.password.map(PasswordId::to_stored),
         seized_index: held.seized_index.into(),
     }
 }
@@ -194,6 +196,7 @@ fn watcher_in(
         event: state.event.into(),
         dialog: dialog_in(&d),
         subscriber: Some(d.user).filter(|user| !user.is_empty()).map(UserId::new),
+        password: PasswordId::from_stored(state.password_id),
         way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         lifetime_s: state.lifetime_s,
@@ -251,6 +254,7 @@ fn document_out(held: &HeldDocument) -> wire::PresenceDocument {
         tuples: held.document.tuples.iter().map(tuple).collect(),
         activities: held.document.activities.iter().map(|a| a.to_string()).collect(),
         note: held.document.note.to_string(),
+        password_id: held.password.map(PasswordId::to_stored),
     }
 }
 
@@ -268,6 +272,7 @@ fn document_in(document: wire::PresenceDocument, until_ms: u64) -> HeldDocument 
             activities: document.activities.into_iter().map(Into::into).collect(),
             note: document.note.into(),
         },
+        password: PasswordId::from_stored(document.password_id),
         published_ms: document.published_ms,
         until_ms,
     }
@@ -325,6 +330,7 @@ mod tests {
             event: "presence;id=3".into(),
             seized_index: 2,
             subscriber: Some(UserId::new("carol@example.com")),
+            password: PasswordId::from_stored(Some(7)),
             dialog: Dialog {
                 call_id: text("call"),
                 local_tag: text("ours"),
@@ -387,6 +393,7 @@ mod tests {
                 activities: vec!["away".into()],
                 note: "n".into(),
             },
+            password: PasswordId::from_stored(Some(8)),
             published_ms: 5,
             until_ms: 1_060_000,
         };

@@ -13,7 +13,9 @@ use crate::guard::{Guard, Overload};
 use crate::ids::HintKey;
 use crate::net::Interface;
 use crate::queues::QueuePlan;
-use crate::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays, UserSettings, Users};
+use crate::registrar::{
+    ChangedSettings, Flows, RegistrarPolicy, Replays, Revocation, UserSettings, Users,
+};
 use crate::routing::Table;
 use crate::rules::Rules;
 use crate::servers::Server;
@@ -115,6 +117,11 @@ impl RegistrarConfig {
     /// The address by which groups and queues know a user, whichever of its addresses was used.
     pub fn main_address<'a>(&'a self, user: &'a UserId) -> &'a str {
         self.users.main_address(self.users.resolve(user.aor()))
+    }
+
+    /// The rule that ends subscriptions and publications, for these users.
+    pub(crate) fn revocation(&self) -> Revocation {
+        Revocation::new(self.policy.clone(), self.users.clone())
     }
 
     /// Whether nobody but the configured users can register.

@@ -3,6 +3,7 @@
 
 use super::ReplicatedLeg;
 use crate::ids;
+use crate::registrar::PasswordId;
 
 /// A subscription as it is replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub struct ReplicatedSubscription {
     /// The dialog with the subscriber, and that with the notifier.
     pub a: ReplicatedLeg,
     pub b: ReplicatedLeg,
+    /// The password of the subscribing user; `None` for other subscribers, and in rows of earlier releases.
+    pub password: Option<PasswordId>,
     /// The times of its write and of its expiry, in Unix milliseconds.
     pub written_ms: u64,
     pub until_ms: u64,

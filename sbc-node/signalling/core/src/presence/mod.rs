@@ -16,6 +16,7 @@
 //! | `watchers.rs`, `packed_dialog.rs` | the table of subscriptions |
 //! | `subscription.rs`, `notifier.rs` | their lifetimes, and their NOTIFYs |
 //! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
+//! | `revocation.rs` | their end after a new password, a lock or a removal |
 //! | `view.rs` | the names and addresses that a watcher may see |
 //! | `resource.rs` | the state of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
@@ -47,6 +48,7 @@ mod publication;
 mod reginfo;
 mod replicated;
 mod resource;
+mod revocation;
 mod roaming;
 pub mod rules;
 mod stats;
@@ -84,6 +86,7 @@ pub(crate) use subscription::bad_event;
 use crate::ids::HintKey;
 use crate::lines::{Appearance, LineName, LineReport};
 use crate::net::Flow;
+use crate::registrar::{PasswordId, Revocation};
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
 use authorization::Rulebook;
@@ -111,6 +114,8 @@ pub struct Ask {
     pub flow: Flow,
     /// The address of record of the sender.
     pub sender: Option<Arc<str>>,
+    /// The password that the sender has proved, if it is a configured user.
+    pub password: Option<PasswordId>,
     /// The names and headers with which a MESSAGE is stored.
     pub envelope: Option<Box<Envelope>>,
     /// A phone has taken the MESSAGE, so it is stored only for the phones that sleep.
@@ -231,6 +236,9 @@ pub struct Presence {
     /// The contacts of the users that have a watcher of them.
     contacts: HashMap<Arc<str>, Contacts>,
     watchers: Watchers,
+    /// The slots of the subscriptions that this node would have inherited if it knew their password.
+    suspended: BTreeSet<u32>,
+    revocation: Option<Revocation>,
     rulebook: Rulebook,
     /// The watchers of the presence of each list, on whichever shard it is.
     list_watchers: HashMap<Box<str>, Arc<[Identity]>>,
@@ -272,6 +280,8 @@ impl Presence {
             resources: HashMap::new(),
             contacts: HashMap::new(),
             watchers: Watchers::new(policy.subscriptions_max),
+            suspended: BTreeSet::new(),
+            revocation: None,
             rulebook: Rulebook::default(),
             list_watchers: HashMap::new(),
             lines: HashMap::new(),

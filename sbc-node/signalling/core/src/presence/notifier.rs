@@ -114,6 +114,12 @@ impl Presence {
         if composed.withheld == Some(Withheld::Rejected) {
             watcher.ends = Some(EndReason::Rejected);
         }
+        if watcher.ends == Some(EndReason::Rejected) {
+            // The subscriber is no longer entitled to the current state.
+            composed.body = Bytes::new();
+            composed.content_type = Box::default();
+            composed.call_info = None;
+        }
         let standing = if composed.withheld.is_some() { "pending" } else { "active" };
         let state = match watcher.ends {
             Some(reason) => reason.state().to_owned(),

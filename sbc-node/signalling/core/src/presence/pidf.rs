@@ -130,8 +130,8 @@ pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
         on_the_phone: resource.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed),
         do_not_disturb: resource.do_not_disturb,
     };
-    let mut shown: Vec<Document> =
-        resource.publications.iter().map(|p| p.document.clone()).collect();
+    let active = resource.publications.iter().filter(|p| !p.is_suspended);
+    let mut shown: Vec<Document> = active.map(|p| p.document.clone()).collect();
     for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
         tuple.contact = view.address(&tuple.contact).into();
     }

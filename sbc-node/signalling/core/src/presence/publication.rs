@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::pidf::{self, Document};
 use super::subscription::bad_event;
 use super::{Ask, HeldDocument, Package, Presence, PresenceReply, Value, expires};
+use crate::registrar::PasswordId;
 use crate::sip::value::{ContentType, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -20,6 +21,11 @@ pub(super) struct Publication {
     until: Instant,
     pub(super) published_ms: u64,
     pub(super) document: Document,
+    /// The password of the last PUBLISH; `None` if a server has sent it.
+    password: Option<PasswordId>,
+    /// Another node has written the document, and this node does not know its password. Watchers do not
+    /// see it.
+    pub(super) is_suspended: bool,
 }
 
 impl Publication {
@@ -31,6 +37,7 @@ impl Publication {
         HeldDocument {
             revision: self.revision,
             document: self.document.clone(),
+            password: self.password,
             published_ms: self.published_ms,
             until_ms,
         }
@@ -42,6 +49,7 @@ impl Presence {
     /// number.
     pub fn publish(&mut self, now: Instant, ask: &Ask, salt: u64) -> PresenceReply {
         let answer = match Package::of(&ask.message) {
+            _ if self.is_sender_revoked(ask) => PresenceReply::new(403, ""),
             Some(Package::Presence) => self.published(now, ask, salt),
             _ => bad_event(),
         };
@@ -52,6 +60,9 @@ impl Presence {
     fn published(&mut self, now: Instant, ask: &Ask, salt: u64) -> PresenceReply {
         let message = &ask.message;
         let aor = self.name_of(&ask.aor);
+        // Suspended documents must not use up the limit of a user who has the current password.
+        self.delete_publications(&aor, |publication| publication.is_suspended);
+        self.tidy(&aor);
         let known = self.resources.get(&*aor).map_or(&[][..], |r| &r.publications);
         let at = match message.header(HeaderName::SipIfMatch) {
             None => None,
@@ -87,9 +98,12 @@ impl Presence {
                 until: now,
                 published_ms,
                 document: Document::default(),
+                password: None,
+                is_suspended: false,
             },
         };
         publication.revision = publication.revision.wrapping_add(1);
+        publication.password = ask.password;
         publication.until = now + Duration::from_secs(seconds.into());
         if let Some(document) = document {
             publication.document = document;
@@ -149,8 +163,26 @@ impl Presence {
 
     /// Deletes all documents of a user, on all nodes.
     pub(super) fn drop_publications(&mut self, aor: &Arc<str>) {
+        self.delete_publications(aor, |_| true);
+    }
+
+    /// Deletes the documents whose password has been revoked, and resumes the suspended documents whose
+    /// password is now known.
+    pub(super) fn recheck_publications(&mut self, aor: &Arc<str>) {
+        let known = self.resources.get(&**aor).map_or(&[][..], |r| &r.publications);
+        let revoked = known.iter().filter(|p| self.is_publisher_revoked(aor, p.password));
+        let revoked: Vec<Box<str>> = revoked.map(|p| p.id.clone()).collect();
+        self.delete_publications(aor, |p| !p.is_suspended && revoked.contains(&p.id));
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
-        for Publication { id, .. } in std::mem::take(&mut resource.publications) {
+        for publication in &mut resource.publications {
+            publication.is_suspended = revoked.contains(&publication.id);
+        }
+    }
+
+    fn delete_publications(&mut self, aor: &Arc<str>, is_gone: impl Fn(&Publication) -> bool) {
+        let Some(resource) = self.resources.get_mut(&**aor) else { return };
+        let gone: Vec<Publication> = resource.publications.extract_if(.., |p| is_gone(p)).collect();
+        for Publication { id, .. } in gone {
             self.stats.publications -= 1;
             self.store(aor, Value::Publication { id, held: None }, None);
         }
@@ -182,9 +214,21 @@ impl Presence {
         let full = publications.len() >= self.policy.publications_max;
         if let Some(held) = held.filter(|_| !full) {
             let until = self.instant(held.until_ms);
-            let HeldDocument { revision, document, published_ms, .. } = *held;
+            let HeldDocument { revision, document, password, published_ms, .. } = *held;
+            let is_suspended = self.is_publisher_revoked(aor, password);
             self.stats.publications += 1;
-            self.hold(aor, Publication { id: id.into(), revision, until, published_ms, document });
+            self.hold(
+                aor,
+                Publication {
+                    id: id.into(),
+                    revision,
+                    until,
+                    published_ms,
+                    document,
+                    password,
+                    is_suspended,
+                },
+            );
         }
         self.changed(now, aor, Package::Presence);
         self.tidy(aor);

@@ -12,6 +12,7 @@ use super::mwi::Mwi;
 use super::pidf::Document;
 use super::{Package, WatcherRoute};
 use crate::dialog::Dialog;
+use crate::registrar::PasswordId;
 use crate::user_id::UserId;
 
 /// One row of the replicated table: `None` as its value deletes it.
@@ -58,6 +59,8 @@ pub struct HeldWatcher {
     pub dialog: Dialog,
     /// The user that has subscribed; `None` in rows of earlier releases.
     pub subscriber: Option<UserId>,
+    /// The password of that user, if it is a configured one; `None` in rows of earlier releases.
+    pub password: Option<PasswordId>,
     pub way: WatcherRoute,
     /// Version of the last document.
     pub version: u32,
@@ -73,6 +76,8 @@ pub struct HeldDocument {
     /// The number of times that the device has renewed or changed it; the suffix of the entity tag.
     pub revision: u32,
     pub document: Document,
+    /// The password of the user that has published it; `None` for a server, and in rows of earlier releases.
+    pub password: Option<PasswordId>,
     pub published_ms: u64,
     pub until_ms: u64,
 }

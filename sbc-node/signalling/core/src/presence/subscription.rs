@@ -37,6 +37,9 @@ impl Presence {
         dialog: Dialog,
         salt: u64,
     ) -> PresenceReply {
+        if self.is_sender_revoked(ask) {
+            return PresenceReply::new(403, "");
+        }
         let is_list = self.policy.lists.contains_key(&ask.aor);
         let package = Package::of(&ask.message).filter(|p| !is_list || p.properties().is_for_lists);
         let Some(package) = package else { return bad_event() };
@@ -70,6 +73,7 @@ impl Presence {
             seized_index: seized_index(package, &ask.message),
             dialog,
             subscriber: ask.sender.clone().map(UserId::new),
+            password: ask.password,
             way: way_of(&ask.message, ask.flow),
             version: 0,
             lifetime_s: seconds,
@@ -78,6 +82,7 @@ impl Presence {
         let Some(index) = self.insert(&aor, &held, true) else {
             return PresenceReply::new(513, "");
         };
+        self.bind_to_current_password(index);
         self.begin_list(now, &aor, package);
         let mut answer = self.grant(now, index, seconds);
         if is_list {
@@ -100,6 +105,8 @@ impl Presence {
         flow: &Flow,
     ) -> Option<PresenceReply> {
         let index = self.watchers.with_tag(message.to_tag()?)?;
+        // A refresh is not challenged, so it is valid only as long as the password of the first SUBSCRIBE.
+        self.end_if_revoked(now, index);
         let watcher = self.watchers.get_mut(index)?;
         // A subscription that is ending cannot be renewed, although its last NOTIFY is not answered yet.
         let is_revoked = watcher.ends.is_some_and(|reason| reason != EndReason::Timeout);
@@ -169,34 +176,6 @@ impl Presence {
         self.revoke(now, index, EndReason::Timeout);
     }
 
-    /// Ends the subscriptions of the phones for whose user or From `is_removed` holds.
-    pub fn reject_subscribers(
-        &mut self,
-        now: Instant,
-        is_removed: impl Fn(Option<&UserId>, &str) -> bool,
-    ) {
-        let is_gone = |w: &Watcher| is_removed(w.dialog.user().as_ref(), w.dialog.remote());
-        let gone = self.watchers.iter().filter(|(_, watcher)| is_gone(watcher));
-        let gone: Vec<u32> = gone.map(|(index, _)| index).collect();
-        for index in gone {
-            self.revoke(now, index, EndReason::Rejected);
-        }
-    }
-
-    /// Ends the subscription with one of our tags if `is_removed` holds for its user.
-    pub fn check_subscriber(
-        &mut self,
-        now: Instant,
-        tag: &str,
-        is_removed: impl Fn(&UserId) -> bool,
-    ) {
-        let Some(index) = self.watchers.with_tag(tag) else { return };
-        let user = self.watchers.get(index).and_then(|watcher| watcher.dialog.user());
-        if user.as_ref().is_some_and(is_removed) {
-            self.revoke(now, index, EndReason::Rejected);
-        }
-    }
-
     /// Ends a subscription with a last NOTIFY. One that another node serves is only forgotten, so that
     /// its phone cannot renew it here.
     pub(super) fn revoke(&mut self, now: Instant, index: u32, reason: EndReason) {
@@ -221,7 +200,8 @@ impl Presence {
         {
             // A phone that is here takes precedence over one that may come back.
             let is_lost = |at: &u32| {
-                self.watchers.get(*at).is_some_and(|w| w.reachability == Reachability::Lost)
+                self.suspended.contains(at)
+                    || self.watchers.get(*at).is_some_and(|w| w.reachability == Reachability::Lost)
             };
             let Some(lost) = watchers.iter().copied().find(is_lost) else { return false };
             self.remove(lost);
@@ -238,6 +218,7 @@ impl Presence {
             package: held.package,
             seized_index: held.seized_index,
             dialog: PackedDialog::new(&held.dialog, &held.event, subscriber)?,
+            password: held.password,
             way: held.way,
             reachability: if here { Reachability::Untried } else { Reachability::Answering },
             until_ms: held.until_ms,
@@ -273,6 +254,7 @@ impl Presence {
     pub(super) fn remove(&mut self, index: u32) {
         self.end_seizure(index);
         let Some(gone) = self.watchers.remove(index) else { return };
+        self.suspended.remove(&index);
         for timer in [gone.expiry, gone.pause].into_iter().flatten() {
             self.wheel.cancel(timer);
         }

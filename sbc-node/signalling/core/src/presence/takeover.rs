@@ -53,6 +53,7 @@ impl Presence {
         let held = HeldWatcher {
             package: watcher.package,
             subscriber: watcher.dialog.user(),
+            password: watcher.password,
             event: watcher.dialog.event().into(),
             seized_index: watcher.seized_index,
             dialog: watcher.dialog.unpack(),
@@ -105,13 +106,18 @@ impl Presence {
     /// Makes the copy of a subscription ours, with a jump of its CSeq and version.
     fn serve(&mut self, now: Instant, index: u32, step: u32) {
         let now_ms = self.unix_ms(now);
+        let is_revoked = self.watchers.get(index).is_some_and(|watcher| self.is_revoked(watcher));
+        self.suspended.remove(&index);
+        self.bind_to_current_password(index);
         let Some(watcher) = self.watchers.get_mut(index) else { return };
         watcher.here = true;
         watcher.notified = None;
         watcher.stored_until_ms = 0;
         watcher.version = watcher.version.saturating_add(step);
         watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(step);
-        if watcher.dialog.local_seq > CSEQ_MAX {
+        if is_revoked {
+            watcher.ends = Some(EndReason::Rejected);
+        } else if watcher.dialog.local_seq > CSEQ_MAX {
             watcher.ends = Some(EndReason::Deactivated);
         }
         // The row does not tell the time of the last refresh, so the subscription gets a whole lifetime.
@@ -152,12 +158,15 @@ impl Presence {
         }
         let aor = self.name_of(aor);
         let Some(index) = self.insert(&aor, &held, false) else { return };
-        if orphan && held.way.flow.conn.is_none() {
+        let inherits = orphan && held.way.flow.conn.is_none();
+        if inherits && !self.watchers.get(index).is_some_and(|watcher| self.is_revoked(watcher)) {
             return self.inherit(now, index);
         }
         self.expire_at(index, self.instant(held.until_ms) + LINGER);
         self.share_calls(&aor);
-        if orphan {
+        if inherits {
+            self.suspended.insert(index);
+        } else if orphan {
             // The connection has ended with its node. The node at which the phone registers takes over.
             if let Some(watcher) = self.watchers.get_mut(index) {
                 watcher.reachability = Reachability::Lost;
@@ -167,7 +176,7 @@ impl Presence {
     }
 
     /// Takes over a subscription of a node that is gone, and queues its NOTIFY behind those of the others.
-    fn inherit(&mut self, now: Instant, index: u32) {
+    pub(super) fn inherit(&mut self, now: Instant, index: u32) {
         self.take_over(now, index);
         self.next_orphan = (self.next_orphan + ORPHAN_GAP).max(now + SETTLE);
         self.pause(index, self.next_orphan);

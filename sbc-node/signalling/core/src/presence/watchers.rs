@@ -8,6 +8,7 @@ use slab::Slab;
 use super::packed_dialog::PackedDialog;
 use super::resource::{NotifiedState, fingerprint};
 use super::{Package, WatcherRoute};
+use crate::registrar::PasswordId;
 use crate::timer::TimerKey;
 
 /// Subscriptions for which address space is reserved at the start, because the shard waits while a
@@ -22,6 +23,8 @@ pub(super) struct Watcher {
     /// See [`HeldWatcher::seized_index`](super::HeldWatcher::seized_index).
     pub(super) seized_index: u8,
     pub(super) dialog: PackedDialog,
+    /// The password of the subscriber. A change of it ends the subscription.
+    pub(super) password: Option<PasswordId>,
     pub(super) way: WatcherRoute,
     pub(super) reachability: Reachability,
     pub(super) until_ms: u64,
@@ -84,7 +87,7 @@ pub(super) enum Reachability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     Timeout,
-    /// The subscriber was removed.
+    /// The subscriber has lost its login, or the watched user has blocked it.
     Rejected,
     /// The watched user or list was removed.
     NoResource,

@@ -316,7 +316,7 @@ impl Core {
                 configure(&mut cx, config);
                 proxied::configure(&mut self.proxy, cx.env, now);
                 if let Some(before) = before {
-                    super::removed_users::forget(&mut cx, &mut self.calls, &before);
+                    super::removed_users::revoke(&mut cx, &mut self.calls, &before);
                 }
                 if let Some(prober) = &mut self.prober {
                     prober.configure(&mut OwnCx::new(cx.env, now));

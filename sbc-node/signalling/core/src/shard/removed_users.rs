@@ -1,6 +1,10 @@
-//! Ends the registrations, subscriptions and publications of users who have left the configuration, so
-//! that their phones lose access. Calls that are up go on. Stored messages and MWI stay until
-//! `PresenceUpdate::Forget`, because the user may only be missing from a damaged file.
+//! Applies a change of the users to the state that their phones have created.
+//!
+//! A new password ends subscriptions and publications. A lock or a removal also ends registrations.
+//! Calls that are up go on. Stored messages and MWI stay until `PresenceUpdate::Forget`, because the
+//! user may only be missing from a damaged file.
+
+use std::sync::Arc;
 
 use crate::b2bua::{CallTable, Cx};
 use crate::contract::RegistrarConfig;
@@ -9,19 +13,39 @@ use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
 use crate::user_id::UserId;
 
-/// Removes the state of the users that are in `before` but not in the current configuration, and
-/// the registrations and subscriptions of those that it locks.
-pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut CallTable, before: &RegistrarConfig) {
+/// Ends the state that was valid with the users of `before`, and is not with the current ones.
+pub(super) fn revoke(cx: &mut Cx<'_>, calls: &mut CallTable, before: &RegistrarConfig) {
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return };
-    let mut removed = registrar.removed_since(before);
+    if Arc::ptr_eq(&registrar.users, &before.users) {
+        return;
+    }
+    shut_out(cx, calls, before, registrar);
+    let revocation = registrar.revocation();
+    let changed = revocation.changed_addresses(&before.users);
+    if let Some(presence) = &mut cx.users.presence {
+        presence.review_logins(cx.now, &changed);
+    }
+    if !changed.is_empty() {
+        calls.relays.subscriptions.drop_revoked(cx, &revocation, &changed);
+    }
+}
+
+/// Ends all state of the addresses that are removed or locked, whichever password has created it.
+fn shut_out(
+    cx: &mut Cx<'_>,
+    calls: &mut CallTable,
+    before: &RegistrarConfig,
+    after: &RegistrarConfig,
+) {
+    let mut removed = after.removed_since(before);
+    let locked = after.locked_since(before);
     if let Some(presence) = &mut cx.users.presence {
         for user in &removed {
             presence.user_left(cx.now, user.aor());
         }
     }
-    // Others may still watch a locked user, but its phones could forward and transfer calls.
-    removed.extend(registrar.locked_since(before));
+    removed.extend(locked.iter().cloned());
     if removed.is_empty() {
         return;
     }
@@ -40,6 +64,10 @@ pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut CallTable, before: &RegistrarC
     };
     if let Some(presence) = &mut cx.users.presence {
         presence.reject_subscribers(cx.now, is_removed);
+        // Others may still watch a locked user, and see it offline.
+        for user in &locked {
+            presence.user_locked(cx.now, user.aor());
+        }
     }
     calls.relays.subscriptions.drop_subscribers(cx, is_removed);
 }

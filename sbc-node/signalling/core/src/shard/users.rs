@@ -52,9 +52,10 @@ pub(super) fn build_presence(
     now: Instant,
 ) -> Option<Presence> {
     let policy = config.presence.clone()?;
-    let users = config.registrar.as_ref()?.users.clone();
+    let registrar = config.registrar.as_ref()?;
     let mut presence = Presence::new(policy, shard, config.hint_key, now, clock.unix_ms(now));
-    presence.set_users(users);
+    presence.set_users(registrar.users.clone());
+    presence.set_revocation(registrar.revocation());
     Some(presence)
 }
 
@@ -85,6 +86,7 @@ pub(super) fn configure(cx: &mut Cx<'_>, config: &Arc<Config>) {
     match (&mut cx.users.presence, config.presence.as_ref().zip(config.registrar.as_ref())) {
         (Some(presence), Some((policy, registrar))) => {
             presence.set_users(registrar.users.clone());
+            presence.set_revocation(registrar.revocation());
             presence.configure(cx.now, policy.clone());
         }
         (none_yet, _) => {

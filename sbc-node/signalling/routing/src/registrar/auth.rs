@@ -55,7 +55,7 @@ pub struct Users {
     /// Maps blocks of numbers, such as `+4930555*@domain`, to the address of record.
     blocks: HashMap<Box<str>, Box<str>>,
     /// The owners of addresses of record whose user part differs from the owner's name.
-    others: HashMap<Box<str>, Box<str>>,
+    others: HashMap<Box<str>, Vec<Box<str>>>,
     /// The domain of each alias that is a number or a block of numbers; `None` if several domains have
     /// it.
     numbers: HashMap<Box<str>, Option<Box<str>>>,
@@ -77,7 +77,7 @@ impl Users {
         }
         for aor in &user.aors {
             if user_part(aor) != name && **aor != *name {
-                self.others.insert(aor.clone(), name.into());
+                self.others.entry(aor.clone()).or_default().push(name.into());
             }
             if aor.starts_with('+') {
                 self.note_number(aor);
@@ -227,7 +227,14 @@ impl Users {
     /// The key of the user that owns an address of record: its name, for a tenant with the domain.
     pub fn owner_key<'a>(&'a self, aor: &'a str) -> Option<&'a str> {
         let name = [user_part(aor), aor].into_iter().find(|name| self.owns(name, aor));
-        name.or_else(|| self.others.get(aor).map(|name| &**name))
+        name.or_else(|| self.others.get(aor)?.last().map(|name| &**name))
+    }
+
+    /// All users that own an address of record. Several may share one, each with its own login.
+    pub(super) fn owners<'a>(&'a self, aor: &'a str) -> impl Iterator<Item = &'a User> {
+        let named = [user_part(aor), aor].into_iter().filter(move |name| self.owns(name, aor));
+        let others = self.others.get(aor).into_iter().flatten().map(|name| &**name);
+        named.chain(others).filter_map(|name| self.get(name))
     }
 
     /// The first address of the user that owns an address of record. It is the key of the user's

@@ -10,7 +10,7 @@ use super::auth::is_number;
 use super::{ANONYMOUS, Access, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::net::Flow;
 use crate::sip::value::parse_ip;
-use crate::sip::{Method, UriRef};
+use crate::sip::{Method, Scheme, UriRef, bare_user, percent_decode};
 use crate::user_id::UserId;
 
 /// A number without `+` that has fewer digits than this is an extension or a short alias.
@@ -20,6 +20,12 @@ pub(crate) const PUBLIC_DIGITS_MIN: usize = 7;
 pub fn is_public_number(alias: &str) -> bool {
     let number = alias.strip_suffix('*').unwrap_or(alias);
     is_number(number) && (number.starts_with('+') || number.len() >= PUBLIC_DIGITS_MIN)
+}
+
+/// The name or number in a URI, in the form in which routes see it: without escapes, without the
+/// parameters of a number, and without the visual separators of a telephone number (RFC 3966 §5.1.1).
+pub fn dialled_name(uri: &UriRef<'_>) -> String {
+    percent_decode(&bare_user(uri.user().unwrap_or(""), uri.is_phone())).into_owned()
 }
 
 /// A request names a user of another tenant, or a GRUU that the SBC did not make. The sender gets 404,
@@ -149,8 +155,26 @@ impl Registrar {
         flows.insert_tenant(flow, aor.rsplit('@').next().unwrap_or_default(), until, now);
     }
 
+    /// Whether a URI means a name at this registrar even if no route leads it to the phones. With tenants,
+    /// every host does for a phone, because its requests never leave its tenant by their host.
+    pub fn is_local(&self, tenant: Option<&str>, uri: &UriRef<'_>) -> bool {
+        match uri.scheme() {
+            Scheme::Tel => true,
+            Scheme::Sip | Scheme::Sips => {
+                tenant.is_some() || uri.ip().is_some() || self.policy.is_own_host(uri.host())
+            }
+            Scheme::Other => false,
+        }
+    }
+
+    /// The address of record that a `sip:`, `sips:` or `tel:` URI names inside the sender's tenant; `None`
+    /// if it names somebody outside.
+    pub fn user_at(&self, tenant: Option<&str>, uri: &UriRef<'_>) -> Option<String> {
+        self.in_tenant(tenant, &dialled_name(uri), uri).ok().map(|(aor, _)| aor)
+    }
+
     /// The address of record and device that a request names inside the sender's tenant. `user` is the
-    /// user part after number translation, `uri` the Request-URI.
+    /// [`dialled_name`] after number translation, `uri` the Request-URI.
     ///
     /// # Errors
     /// The request names somebody outside.

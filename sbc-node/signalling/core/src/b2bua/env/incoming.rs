@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::call_id::CallId;
 use crate::grounds::Grounds;
 use crate::net::Flow;
-use crate::registrar::{DomainAliases, ImsCaller};
+use crate::registrar::{DomainAliases, ImsCaller, PasswordId};
 use crate::routing::{RejectCause, Trunk};
 use crate::script::Vars;
 use crate::sip::{HeaderName, Message};
@@ -44,6 +44,8 @@ pub(crate) struct Sender {
     pub(crate) trunk: Arc<Trunk>,
     /// The address of record of the user, if its password was verified.
     pub(crate) user: Option<Arc<str>>,
+    /// The password of a configured user, if the request may create a subscription or a publication.
+    pub(crate) password: Option<PasswordId>,
     /// The user's own name if From shows somebody else, because the user forwards a call.
     pub(crate) own_name: Option<Arc<str>>,
     /// The user's caller ID towards destinations other than phones, if it has one.
@@ -59,6 +61,7 @@ impl From<Arc<Trunk>> for Sender {
         Sender {
             trunk,
             user: None,
+            password: None,
             own_name: None,
             caller_id: None,
             domain_aliases: None,

@@ -13,7 +13,7 @@ use crate::contract::{Destination, TextSender};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{ConnId, Target};
-use crate::registrar::LocatedContact;
+use crate::registrar::{LocatedContact, PasswordId};
 use crate::routing::{Plan, Trunk};
 use crate::sip::{Message, Method};
 use crate::timer::TimerKey;
@@ -94,6 +94,8 @@ pub(crate) struct Subscription {
     pub(crate) a: Leg,
     /// `None` until the request was sent to a target.
     pub(crate) b: Option<Leg>,
+    /// The password of the subscribing user. A change of it ends the subscription.
+    pub(crate) password: Option<PasswordId>,
     /// CSeq of the REFER on A and on B; `None` for a SUBSCRIBE.
     pub(crate) refer: Option<(u32, u32)>,
     /// Further subscriptions whose dialogs on B share our tag.

@@ -167,7 +167,7 @@ fn is_handed_on(cx: &Cx<'_>, call: CallView<'_>) -> bool {
 fn user_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<String> {
     let users = &cx.env.config.registrar.as_ref()?.users;
     let registrar = cx.users.registrar.as_ref()?;
-    let (aor, _) = registrar.in_tenant(by.scope(cx), &uri.user_decoded(), &uri).ok()?;
+    let aor = registrar.user_at(by.scope(cx), &uri)?;
     users.knows(&aor).then(|| users.resolve(&aor).to_owned())
 }
 

@@ -190,8 +190,9 @@ impl Relays {
             flow: incoming.flow,
         };
         let subscribes = matches!(message.method(), Some(Method::Subscribe | Method::Refer));
-        let subscription =
-            subscribes.then(|| self.subscriptions.begin(cx, &pending, &by)).transpose()?;
+        let subscription = subscribes
+            .then(|| self.subscriptions.begin(cx, &pending, &by, sender.password))
+            .transpose()?;
         let (subscription, tag) = subscription.unzip();
         cx.env.stats.relayed += 1;
         let relay = Relay {
@@ -522,7 +523,7 @@ fn planned(
         Initiation::Request
     };
     let plan = query.and_then(|query| by.route(cx, way, &query, &decision));
-    if served::takes(cx, incoming, sender, &plan) {
+    if served::takes(cx, incoming, sender, &request, &plan) {
         return Ok(None);
     }
     Ok(Some((request, by, plan?)))

@@ -15,6 +15,7 @@
 
 mod lost;
 mod replicate;
+mod revocation;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +42,9 @@ use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{InterfaceId, Target};
+use crate::registrar::PasswordId;
 use crate::routing::Trunk;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method};
-use crate::user_id::UserId;
 
 /// The time for which a subscription is kept after its expiry, for requests that are still under
 /// way (64·T1, RFC 6665 timer N).
@@ -106,6 +107,7 @@ impl Subscriptions {
         cx: &mut Cx<'_>,
         pending: &PendingRequest,
         by: &Originator,
+        password: Option<PasswordId>,
     ) -> Result<(SubKey, Arc<str>), Refuse> {
         let trunk = by.trunk();
         let message = &pending.request;
@@ -137,26 +139,11 @@ impl Subscriptions {
         );
         let a = Leg { user: by.user().cloned(), ..a };
         let theirs = message.cseq().map_or(0, |c| c.number);
-        let key = self.insert(cx, hint, a, refers.then_some((theirs, 0)));
+        let password = password.or_else(|| revocation::current_password(cx, &a));
+        let key = self.insert(cx, hint, a, password, refers.then_some((theirs, 0)));
         self.tags.insert(tag, (key.index, Side::A));
         self.follow(cx, key.index, Side::A);
         Ok((key, far_tag))
-    }
-
-    /// Drops the subscriptions of the phones for whose user or From `is_removed` holds. Both sides get 481
-    /// for their next request, which ends a subscription (RFC 6665 §4.1.2.2, §4.2.2).
-    pub(crate) fn drop_subscribers(
-        &mut self,
-        cx: &mut Cx<'_>,
-        is_removed: impl Fn(Option<&UserId>, &str) -> bool,
-    ) {
-        let is_gone =
-            |a: &Leg| a.trunk.config.users && is_removed(a.user.as_ref(), &a.dialog.remote);
-        let gone = self.slots.iter().filter(|(_, subscription)| is_gone(&subscription.a));
-        let gone: Vec<u32> = gone.filter_map(|(index, _)| u32::try_from(index).ok()).collect();
-        for index in gone {
-            self.remove(cx, index);
-        }
     }
 
     fn insert(
@@ -164,6 +151,7 @@ impl Subscriptions {
         cx: &mut Cx<'_>,
         hint: ShardHint,
         a: Leg,
+        password: Option<PasswordId>,
         refer: Option<(u32, u32)>,
     ) -> SubKey {
         self.last = self.last.wrapping_add(1);
@@ -175,6 +163,7 @@ impl Subscriptions {
             hint,
             a,
             b: None,
+            password,
             refer,
             forks: SmallVec::new(),
             exchanges: SmallVec::new(),
@@ -286,6 +275,7 @@ impl Subscriptions {
         let first = self.get(base).filter(|_| fits)?;
         let hint = first.hint;
         let refer = first.refer;
+        let password = first.password;
         let mut a = first.a.clone();
         let mut b = first.b.clone()?;
         let [a_tag, _] = cx.ids().tag_pair(hint).map(|tag| Arc::<str>::from(tag.as_str()));
@@ -294,7 +284,7 @@ impl Subscriptions {
         b.dialog = Dialog { remote_seq: None, ..Dialog::clone(&b.dialog) }.into();
         b.dialog.establish(tag.into(), wire::route_set(message, !message.is_request()));
         wire::refresh_target(message, &mut b);
-        let key = self.insert(cx, hint, a, refer);
+        let key = self.insert(cx, hint, a, password, refer);
         if let Some(fork) = self.get(key.index) {
             fork.b = Some(b);
         }

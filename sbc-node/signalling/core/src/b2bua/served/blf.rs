@@ -10,6 +10,7 @@ use crate::b2bua::view::{CallView, Invitation, Progress};
 use crate::call_id::CallId;
 use crate::media::Side;
 use crate::presence::{CallPhase, PresenceUpdate, UserCall};
+use crate::registrar::dialled_name;
 use crate::sip::value::FromValue;
 use crate::sip::{NameAddr, UriRef};
 use crate::user_id::UserId;
@@ -140,7 +141,7 @@ fn caller(cx: &Cx<'_>, call: CallView<'_>) -> Option<Arc<str>> {
 fn aor_in(cx: &Cx<'_>, call: CallView<'_>, name: &str, number: Option<&str>) -> Option<Arc<str>> {
     let registrar = cx.users.registrar.as_ref()?;
     let uri = UriRef::parse(wire::uri_of(name)).ok()?;
-    let own = uri.user_decoded();
+    let own = dialled_name(&uri);
     let user = Some(number.unwrap_or(&own)).filter(|user| !user.is_empty())?;
     let payer = call.facts.billing().user.as_deref().map(UserId::new);
     let tenant = payer.as_ref().and_then(|payer| registrar.policy().tenant_of(Some(payer)));

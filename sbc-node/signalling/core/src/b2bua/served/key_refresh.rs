@@ -11,8 +11,8 @@ use crate::presence::{KeyChange, PresenceReply};
 
 /// Answers a SUBSCRIBE that reports a key inside its dialog, and returns any other request.
 ///
-/// It is challenged, unlike a refresh: a subscription outlasts a change of the password, and whoever sees
-/// its packets knows its tags.
+/// It is challenged, unlike a refresh, because it changes the user's settings, and whoever sees the
+/// packets of a subscription knows its tags.
 #[inline]
 pub(crate) fn key_in_dialog(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRequest> {
     let Some(presence) = &cx.users.presence else { return Some(request) };

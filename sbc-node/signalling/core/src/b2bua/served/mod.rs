@@ -12,6 +12,7 @@
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
+mod addressee;
 pub(crate) mod agents;
 pub(super) mod blf;
 mod callbacks;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use rand::Rng;
 
+use super::addressee::addressee;
 use super::{feature_keys, messages};
 use crate::b2bua::call::{PendingRequest, Recipient};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, Waiter, WaitsFor, users_trunk};
-use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
@@ -22,11 +22,13 @@ use crate::sip::{HeaderName, Message, Method};
 const PENDING_MAX: usize = 16_384;
 
 /// Answers a SUBSCRIBE, PUBLISH or MESSAGE for a user of the SBC; `false` if the request is to be
-/// routed instead. Of these, only a MESSAGE follows a route to the phones themselves.
+/// routed instead. Of these, only a MESSAGE follows a route to the phones themselves. `routed` is the
+/// request as the script has left it, and `plan` the result of routing it.
 pub(crate) fn takes(
     cx: &mut Cx<'_>,
     incoming: &Incoming<'_>,
     sender: &Sender,
+    routed: &Message,
     plan: &Result<Plan, Refuse>,
 ) -> bool {
     let message = incoming.message;
@@ -36,6 +38,7 @@ pub(crate) fn takes(
     let unrouted = matches!(plan, Err(refuse) if refuse.cause == Some(RejectCause::NoRoute));
     let to_phones =
         matches!(plan, Ok(plan) if plan.targets.iter().all(|hop| hop.trunk.config.users));
+    let route_to_phones = plan.as_ref().ok().filter(|_| to_phones).map(|plan| (routed, plan));
     let served = match message.method() {
         // Other phones do not serve what a phone asks of its server, unless the operator says so.
         Some(Method::Subscribe) if Package::of(message).is_none() => {
@@ -46,13 +49,15 @@ pub(crate) fn takes(
             Package::of(message).is_some() && (unrouted || to_phones)
         }
         Some(Method::Message) => unrouted,
-        Some(Method::Notify) if unrouted || to_phones => return note_mailbox(cx, incoming, sender),
+        Some(Method::Notify) if unrouted || to_phones => {
+            return note_mailbox(cx, incoming, sender, route_to_phones);
+        }
         _ => false,
     };
     if !served {
         return false;
     }
-    let Some(aor) = user_of(cx, incoming, sender) else { return false };
+    let Some(aor) = addressee(cx, incoming, sender, route_to_phones) else { return false };
     let pending =
         PendingRequest { server: incoming.server, request: message.clone(), flow: incoming.flow };
     match allowed(cx, message, sender, &aor) {
@@ -63,6 +68,7 @@ pub(crate) fn takes(
                 message: message.clone(),
                 flow: incoming.flow,
                 sender: sender_aor,
+                password: sender.password,
                 envelope,
                 is_copy: false,
             };
@@ -75,61 +81,24 @@ pub(crate) fn takes(
 
 /// Answers an MWI NOTIFY from a mailbox behind the SBC: all phones of the user get its state from
 /// here. Returns `false` for any other NOTIFY.
-fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> bool {
+fn note_mailbox(
+    cx: &mut Cx<'_>,
+    incoming: &Incoming<'_>,
+    sender: &Sender,
+    route_to_phones: Option<(&Message, &Plan)>,
+) -> bool {
     let message = incoming.message;
     if Package::of(message) != Some(Package::Summary) {
         return false;
     }
     let waiting = Mwi::read(message.body());
-    let (Some(aor), Some(waiting)) = (user_of(cx, incoming, sender), waiting) else { return false };
+    let aor = addressee(cx, incoming, sender, route_to_phones);
+    let (Some(aor), Some(waiting)) = (aor, waiting) else { return false };
     super::send_update(cx, &aor, PresenceUpdate::Mwi(waiting));
     let pending =
         PendingRequest { server: incoming.server, request: message.clone(), flow: incoming.flow };
     respond(cx, &pending, &sender.trunk, &PresenceReply::new(200, ""));
     true
-}
-
-/// The address of record of the user or list that a request is for; `None` if it is for nobody here.
-fn user_of(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<Box<str>> {
-    let registrar = cx.users.registrar.as_ref()?;
-    let config = cx.env.config.registrar.as_ref()?;
-    let presence = cx.users.presence.as_ref()?;
-    let uri = incoming.message.request_uri().ok()?;
-    if registrar.policy().upstream_of(uri.host()).is_some() {
-        return None;
-    }
-    let listener = cx.listener(&wire::hop_of_flow(&incoming.flow));
-    let is_ours = uri.ip().is_some()
-        || registrar.policy().is_own_host(uri.host())
-        || listener.is_some_and(|l| l.advertise_host.to_string() == uri.host());
-    if !is_ours {
-        return None;
-    }
-    let user = uri.user_decoded();
-    let dialling = sender.aor(incoming.message);
-    let dials = &registrar.policy().speed_dials;
-    let number = dials.number(dialling.as_deref().unwrap_or_default(), &user);
-    let by = Originator::of_sender(sender, incoming.message, None);
-    // `across-domains` opens other tenants to watchers that name their domain.
-    let watches = incoming.message.method() == Some(&Method::Subscribe);
-    let is_open =
-        watches && presence.policy().across_domains && registrar.policy().is_own_host(uri.host());
-    let tenant = if is_open { None } else { by.tenant(cx) };
-    let (aor, _) = registrar.in_tenant(tenant, number.unwrap_or(&user), &uri).ok()?;
-    // Without a list of users, everybody who registers is one.
-    let is_unlisted = config.users.is_empty() || registrar.remote().is_some();
-    let is_user = |aor: &str| is_unlisted || config.users.knows(aor);
-    // A phone may subscribe to the number of its voicemail key. It gets the mailbox of its own user.
-    let wants_mwi = watches && Package::of(incoming.message) == Some(Package::Summary);
-    if wants_mwi && sender.trunk.config.users && !config.users.knows(&aor) {
-        let own = config.users.resolve(dialling.as_deref()?);
-        let domain = own.rsplit('@').next().unwrap_or_default();
-        return (registrar.policy().serves(domain) && is_user(own)).then(|| own.into());
-    }
-    let is_key = watches && super::agents::is_key_lit(cx, &aor).is_some();
-    let is_list = presence.policy().lists.contains_key(&*aor);
-    let known = number.is_some() || is_user(&aor) || is_list || is_key;
-    known.then(|| aor.into())
 }
 
 /// Checks that the sender may send this to the user. Returns the sender's address of record.
@@ -267,12 +236,6 @@ pub(crate) fn in_dialog(cx: &mut Cx<'_>, pending: PendingRequest) -> Result<(), 
         cx.answer_pending(Recipient::none(), &pending, 405, &allow);
         return Ok(());
     }
-    // A refresh is not challenged, and its user may have been removed while all nodes were stopped.
-    if let (Some(config), Some(tag)) = (&cx.env.config.registrar, pending.request.to_tag())
-        && cx.env.routing.identify(&pending.flow).is_none()
-    {
-        presence.check_subscriber(cx.now, tag, |user| config.rules_out(user));
-    }
     let Some(answer) = presence.refresh(cx.now, &pending.request, &pending.flow) else {
         return Err(pending);
     };
@@ -321,6 +284,7 @@ pub(crate) fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
         message: request.clone(),
         flow: pending.flow,
         sender: None,
+        password: None,
         envelope: Some(envelope),
         is_copy: is_taken,
     };

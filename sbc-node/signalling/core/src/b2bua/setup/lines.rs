@@ -55,7 +55,7 @@ fn own_key(cx: &Cx<'_>, candidate: &Candidate) -> Option<(UserId, u8, Option<App
     let uri = candidate.named.request_uri().ok()?;
     let registrar = cx.users.registrar.as_ref()?;
     let scope = candidate.originator();
-    let (called, _) = registrar.in_tenant(scope.scope(cx), &uri.user_decoded(), &uri).ok()?;
+    let called = registrar.user_at(scope.scope(cx), &uri)?;
     if cx.shared_line(&called)?.name != line {
         return None;
     }

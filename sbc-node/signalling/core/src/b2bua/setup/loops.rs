@@ -49,8 +49,8 @@ pub(super) fn is_user(cx: &Cx<'_>, user: &UserId, by: &UserId, target: &str) -> 
     };
     let tenant = registrar.policy().tenant_of(Some(by));
     let main = |aor| config.users.main_address(aor);
-    let named = registrar.in_tenant(tenant, &uri.user_decoded(), &uri).map(|(aor, _)| aor);
-    named.as_deref().is_ok_and(|aor| main(aor) == main(user.aor()))
+    let named = registrar.user_at(tenant, &uri);
+    named.as_deref().is_some_and(|aor| main(aor) == main(user.aor()))
 }
 
 /// Compares two results of [`digits`]. A carrier may write a number in national form.

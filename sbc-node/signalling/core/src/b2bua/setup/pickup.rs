@@ -95,7 +95,7 @@ pub(super) fn query(
 /// The park slot that a URI names, if the party may reach it.
 pub(crate) fn slot_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<UserId> {
     let registrar = cx.users.registrar.as_ref()?;
-    let (aor, _) = registrar.in_tenant(by.scope(cx), &uri.user_decoded(), &uri).ok()?;
+    let aor = registrar.user_at(by.scope(cx), &uri)?;
     queue_plan(cx)?.is_slot(&aor).then(|| UserId::new(aor))
 }
 

@@ -19,7 +19,8 @@ use crate::dialog::Dialog;
 use crate::grounds::Grounds;
 use crate::net::{NextHop, Target, Transport};
 use crate::registrar::{
-    Device, FlowKey, ImsCaller, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
+    Access, Device, FlowKey, ImsCaller, LocatedContact, NotReachable, PasswordId, Reach, Registrar,
+    RegistrarReply,
 };
 use crate::routing::{Hop, Plan, RejectCause, Trunk, TrunkId};
 use crate::sip::value::FromValue;
@@ -71,7 +72,8 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
             let shown = users.filter(|_| own_name.is_none());
             let domain_aliases = user.is_none().then(|| registrar.policy().domain_aliases.clone());
-            let sender = Sender { user, own_name, domain_aliases, ..trunk.into() };
+            let password = password_of(cx, &access, message);
+            let sender = Sender { user, password, own_name, domain_aliases, ..trunk.into() };
             let caller_id = shown.and_then(|users| sender.find_caller_id(users, &access, message));
             Ok(Sender { caller_id, ..sender })
         }
@@ -89,6 +91,16 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             Err(Refuse { about, ..answer.into() })
         }
     }
+}
+
+/// The password that a request has proved, if the request may create state that outlasts it.
+fn password_of(cx: &Cx<'_>, access: &Access, request: &Message) -> Option<PasswordId> {
+    let (Access::User(name), Some(Method::Subscribe | Method::Publish | Method::Refer)) =
+        (access, request.method())
+    else {
+        return None;
+    };
+    PasswordId::of(cx.env.config.registrar.as_ref()?.users.get(name)?)
 }
 
 /// The status of the sender of a request for a domain with a core registrar.

@@ -206,7 +206,9 @@ fn no_other_request_reaches_another_tenant() {
                 assert!(A100.status(&h.w).is_some_and(|status| status >= 400), "{what}");
             }
             let mut h = Hoster::begin(settings());
-            B100.sends(&mut h.w, method, "tel:300", rest);
+            // The SBC shows the keys of a phone only to its own user.
+            let sender = if rest.contains("as-feature-event") { B101 } else { B100 };
+            sender.sends(&mut h.w, method, "tel:300", rest);
             let is_served = B100.status(&h.w) == Some(200);
             assert!(is_served || B101.got(&h.w).is_some(), "{variant} {method}\n{}", h.w.ladder);
         }

@@ -7,7 +7,7 @@
 //! A node that gets a request in an unknown dialog finds the row by our tag, and takes over both
 //! dialogs.
 
-use super::{LIFETIME_MAX_S, LINGER, REST};
+use super::{LIFETIME_MAX_S, LINGER, REST, revocation};
 use crate::b2bua::call::CallKey;
 use crate::b2bua::env::{Cx, Subscriptions};
 use crate::b2bua::restore::{leg_record, restored_leg};
@@ -87,6 +87,7 @@ impl Subscriptions {
             shard_hash: subscription.hint.0,
             a: leg_record(cx, &subscription.a),
             b: leg_record(cx, b),
+            password: subscription.password,
             written_ms: cx.unix_ms(),
             until_ms: subscription.row_until_ms,
         };
@@ -118,15 +119,22 @@ impl Subscriptions {
             cx.env.stats.adopt_failed += 1;
             return;
         };
+        // The row is left to expire, because this node may not have the latest users yet.
+        if revocation::is_revoked(cx, &a, record.password) {
+            return;
+        }
+        let password = record.password.or_else(|| revocation::current_password(cx, &a));
         let ticks = now_ms.saturating_sub(record.written_ms) / CSEQ_TICK_MS;
         let step = u32::try_from(ticks).unwrap_or(u32::MAX).saturating_add(CSEQ_STEP);
         a.dialog = InviteDialog::restored(&record.a.dialog, step, None, cx.now);
         b.dialog = InviteDialog::restored(&record.b.dialog, step, None, cx.now);
         let tags = (a.dialog.local_tag.clone(), b.dialog.local_tag.clone());
-        let key = self.insert(cx, ShardHint(record.shard_hash), a, None);
+        let key = self.insert(cx, ShardHint(record.shard_hash), a, password, None);
         let Some(subscription) = self.get(key.index) else { return };
         subscription.b = Some(b);
         subscription.row_until_ms = record.until_ms;
+        // The row of an earlier release is written again, with the password.
+        subscription.moved = password != record.password;
         subscription.heard_ms = record.written_ms;
         self.tags.insert(tags.0, (key.index, Side::A));
         self.tags.entry(tags.1).or_insert((key.index, Side::B));
