@@ -24,6 +24,7 @@ use crate::session::check_call;
 const ROW_WITHIN: Duration = Duration::from_secs(1);
 const DONE_WITHIN: Duration = Duration::from_secs(5);
 /// Twilio's numbers of errors.
+const FOREIGN_FROM: u32 = 21_210;
 const UNREACHABLE: u32 = 21_214;
 const NOT_IN_PROGRESS: u32 = 21_220;
 
@@ -118,6 +119,9 @@ impl Gateway {
         let (row, headers) = read(bot, form, |fields| fields.create(first)).await?;
         check_call(&outgoing(bot, &row, headers.clone()))
             .map_err(|why| CallsError::bad_request(BAD_NUMBER, why))?;
+        bot.settings
+            .check_caller(&row.from)
+            .map_err(|why| CallsError::bad_request(FOREIGN_FROM, why))?;
         // The bot could neither fetch nor end a call without a row.
         if !self.ledger.look(|rows| rows.calls.has_share(&bot.settings.trunk, 0)) {
             return Err(unavailable("the trunk has too many calls"));
@@ -270,6 +274,7 @@ mod tests {
     fn gateway() -> Arc<Gateway> {
         let mut settings = settings("");
         settings.script.webhook = Some("https://bot.example/".to_owned());
+        settings.numbers = Some(vec!["1".into(), "+4930555*".into()]);
         let (relay, _) = media_sockets::InternalNetwork::new(1).unwrap();
         let gateway = Gateway::start(Arc::new(NoShards), relay, [127, 0, 0, 1].into(), 1).unwrap();
         gateway.configure(vec![Bot::new(settings).unwrap()], None);
@@ -308,6 +313,20 @@ mod tests {
         };
         let creating = create(format!("To=sip:a@b:5080?X-A=1&From=1&Other={long}"));
         assert_eq!(tokio::join!(creating, other_node).0, Ok("made".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_call_from_a_foreign_number_gets_twilios_error() {
+        let gateway = gateway();
+        for from in ["100", "sip:100@b.example", "+4930556", "+4930555x", "sip:+4930555;x@b"] {
+            let form = [("To", "2"), ("From", from)].map(|(name, it)| (name.into(), it.into()));
+            let request = CallsRequest::Create(form.into_iter().collect());
+            let refusal = gateway.serve_calls("assistant", request, None, true).await.unwrap_err();
+            assert_eq!((refusal.status, refusal.code), (400, FOREIGN_FROM), "{from}");
+        }
+        let settings = &gateway.bot_of("assistant").unwrap().settings;
+        let checked = ["1", "+4930555200", "11"].map(|caller| settings.check_caller(caller));
+        assert_eq!(checked, [Ok(()), Ok(()), Err(NotCalled::ForeignCaller)]);
     }
 
     #[tokio::test]

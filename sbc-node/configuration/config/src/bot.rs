@@ -59,6 +59,12 @@ pub(super) struct Bot {
     /// too, it opens the [Calls resource](bot-webhook.md#the-calls-resource). Default: they are
     /// the trunk's name and the call's id.
     account_sid: Option<Spanned<String>>,
+    /// The domain of the [tenant](tenants.md) that the bot belongs to. Its calls and transfers reach users, and
+    /// obey routes with `tenant`, like those of that tenant's phones. Default: its calls reach all tenants.
+    pub(super) tenant: Option<Spanned<String>>,
+    /// The caller IDs that the bot's own calls may present, spelt as the bot sends them: `"+4930555200"`,
+    /// `"500"`, or a block such as `"+49305552*"`. Default: none with `tenant`, otherwise any.
+    pub(super) numbers: Option<Vec<Spanned<String>>>,
     /// Names and values for `customParameters` of each call. Default: none.
     #[serde(default)]
     parameters: BTreeMap<String, Spanned<HeaderText>>,
@@ -88,7 +94,22 @@ pub(super) struct Bot {
     detect_machines: bool,
 }
 
+impl Bot {
+    pub(super) fn has_calls_resource(&self) -> bool {
+        self.account_sid.is_some() && self.secret.is_some()
+    }
+
+    fn own_numbers(&self) -> Option<Vec<Box<str>>> {
+        match &self.numbers {
+            Some(numbers) => Some(numbers.iter().map(|it| it.get_ref().as_str().into()).collect()),
+            None if self.tenant.is_some() => Some(Vec::new()),
+            None => None,
+        }
+    }
+}
+
 pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {
+    config.bot_tenant = bot.tenant.as_ref().map(|it| it.get_ref().to_ascii_lowercase().into());
     config.lead_to_bot(peer_of(&config.name), bot.protocol.codec());
 }
 
@@ -158,6 +179,7 @@ fn one(
             .map_or(defaults.sample_rate_hz, |it| *it.get_ref()),
         tracks: raw.tracks,
         account: raw.account_sid.as_ref().map(|sid| sid.get_ref().as_str().into()),
+        numbers: raw.own_numbers(),
         parameters: exposed(&raw.parameters),
         sip_headers: exposed(&trunk.headers.set),
         headers: exposed(&raw.headers),
@@ -206,6 +228,10 @@ fn faults(bot: &Spanned<Bot>) -> Vec<(Range<usize>, String)> {
     {
         faults.push((number.span(), "on-loss is a number of 1 to 64 characters".to_owned()));
     }
+    for number in raw.numbers.iter().flatten().filter(|it| !is_number_or_block(it.get_ref())) {
+        let fault = "a number of a bot is digits, with + before them or * after them if needed";
+        faults.push((number.span(), fault.to_owned()));
+    }
     if let Some(rate) = &raw.sample_rate {
         if raw.protocol != BotProtocol::Vonage {
             faults.push((rate.span(), "only protocol \"vonage\" has a sample-rate".to_owned()));
@@ -252,6 +278,12 @@ fn faults_of_script(bot: &Spanned<Bot>) -> Vec<(Range<usize>, String)> {
         faults.push((bot.span(), fault.to_owned()));
     }
     faults
+}
+
+fn is_number_or_block(text: &str) -> bool {
+    let number = text.strip_suffix('*').unwrap_or(text);
+    let digits = number.strip_prefix('+').unwrap_or(number);
+    !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn is_account_sid(sid: &str) -> bool {

@@ -1,10 +1,11 @@
-//! Checks the users and tenants that routes name, and that no name or number belongs to two parties.
+//! Checks the users and tenants that routes and bots name, and that no name or number belongs to two parties.
 
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::names::{Claim, Names, Role};
-use sbc_core::registrar::RegistrarPolicy;
+use sbc_core::registrar::{RegistrarPolicy, is_public_number};
 use toml::Spanned;
 
+use super::bot::Bot;
 use super::convert::Context;
 use super::raw;
 
@@ -15,6 +16,9 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&R
             cx.dependent(route.span(), "for-users of a route needs a [registrar]");
         }
     }
+    for bot in file.trunk.iter().filter_map(|trunk| trunk.get_ref().bot.as_ref()) {
+        bot_owner(cx, bot, registrar);
+    }
     let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
     for_users(cx, file, registrar);
     for (one, other) in Names::of(&registrar.users, registrar.policy.tenants).conflicts() {
@@ -23,6 +27,40 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&R
             cx.mistake(raw.span(), conflict(one, other));
         } else {
             cx.warning(raw.span(), conflict(one, other));
+        }
+    }
+}
+
+/// Checks `tenant` and `numbers` of a bot, and warns of a bot that lacks a limit which it needs.
+fn bot_owner(cx: &mut Context<'_>, bot: &Spanned<Bot>, registrar: Option<&RegistrarConfig>) {
+    let raw = bot.get_ref();
+    let registrar = registrar.filter(|registrar| registrar.policy.tenants);
+    let Some(tenant) = &raw.tenant else {
+        let makes_calls = raw.numbers.as_ref().is_none_or(|numbers| !numbers.is_empty());
+        if registrar.is_some() && makes_calls {
+            let message = "this bot belongs to no tenant, so it can call the extensions of all \
+                tenants: set tenant and numbers, or numbers = [] if it makes no calls";
+            cx.warning(bot.span(), message);
+        } else if raw.numbers.is_none() && raw.has_calls_resource() {
+            cx.warning(bot.span(), "this bot can present any caller ID: list its own in numbers");
+        }
+        return;
+    };
+    let domain = tenant.get_ref();
+    let Some(RegistrarConfig { policy, users, .. }) = registrar else {
+        return cx.dependent(tenant.span(), "tenant of a bot needs a [registrar] with tenants");
+    };
+    if !policy.serves(domain) {
+        return cx.problem(tenant.span(), format!("the domain \"{domain}\" is not served"));
+    }
+    let names = Names::of(users, true);
+    for number in raw.numbers.iter().flatten().filter(|it| is_public_number(it.get_ref())) {
+        let claims = names.overlapping(number.get_ref());
+        let is_foreign = |claim: &&Claim<'_>| {
+            claim.role != Role::CallerId && !claim.domain.eq_ignore_ascii_case(domain)
+        };
+        if let Some(Claim { domain, name, .. }) = claims.into_iter().find(is_foreign) {
+            cx.warning(number.span(), format!("the bot could present {name}, which {domain} has"));
         }
     }
 }

@@ -340,6 +340,7 @@ async fn start_for_bot(
     let id = called.map_err(|why| match why {
         NotCalled::NoBot => Status::not_found(why.to_string()),
         NotCalled::Number | NotCalled::Headers => Status::invalid_argument(why.to_string()),
+        NotCalled::ForeignCaller => Status::permission_denied(why.to_string()),
         NotCalled::Unavailable(_) | NotCalled::Refused { status: 500..600, .. } => {
             Status::unavailable(why.to_string())
         }

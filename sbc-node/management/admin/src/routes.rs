@@ -259,11 +259,15 @@ async fn explain(
     let registrar = running.config.registrar.as_ref().filter(|_| !is_proxied);
     let (caller, caller_host) = request.caller.split_once('@').unwrap_or((&request.caller, ""));
     let (called, host) = request.called.split_once('@').unwrap_or((&request.called, ""));
+    let bot_tenant = trunk.config.bot_tenant.as_deref();
     let Sender { user, tenant, remark } = match registrar {
+        Some(_) if bot_tenant.is_some() => {
+            Sender { tenant: bot_tenant.map(str::to_owned), ..Sender::default() }
+        }
         Some(registrar) => Sender::of(registrar, trunk.config.users, &request)?,
         None => Sender::default(),
     };
-    let own_tenant = tenant.as_deref().filter(|_| trunk.config.users);
+    let own_tenant = tenant.as_deref().filter(|_| trunk.config.users).or(bot_tenant);
     let is_served = registrar.is_some_and(|registrar| registrar.policy.serves(host));
     let query = RouteQuery {
         known_users: registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users }),

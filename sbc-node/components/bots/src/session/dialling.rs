@@ -30,7 +30,7 @@ impl Session {
     /// Begins a call of the bot. [`Output::Begun`] follows once.
     ///
     /// # Errors
-    /// Its numbers or its headers cannot be sent.
+    /// Its numbers or its headers cannot be sent, or the caller is not one of the bot's numbers.
     pub fn calling(
         now: Instant,
         setup: Setup,
@@ -38,6 +38,7 @@ impl Session {
         call: OutgoingCall,
     ) -> Result<Session, NotCalled> {
         let dialog = Dialog::outgoing(new, &call, &setup.settings, setup.seed)?;
+        setup.settings.check_caller(&call.caller)?;
         let (state, media) = (Dialling::Connecting(call.headers), Media::first(&setup));
         let mut session =
             Session::with(now, setup, CallState::Dialling(state), dialog, Role::Party, media);

@@ -88,6 +88,8 @@ pub struct BotSettings {
     pub tracks: Tracks,
     /// With it, the ids of a call have Twilio's form.
     pub account: Option<Arc<str>>,
+    /// The caller IDs that its own calls may present; `None` allows any. Digits with `*` are a block.
+    pub numbers: Option<Vec<Box<str>>>,
     /// For the `start` of each call.
     pub parameters: Parameters,
     /// The trunk's `headers.set`, which only calls to the bot have in their INVITE.
@@ -118,6 +120,7 @@ impl BotSettings {
             sample_rate_hz: 16_000,
             tracks: Tracks::default(),
             account: None,
+            numbers: None,
             parameters: Parameters::new(),
             sip_headers: Parameters::new(),
             headers: Parameters::new(),
@@ -130,6 +133,26 @@ impl BotSettings {
             music: None,
             detects_machines: false,
             script: ScriptSettings::default(),
+        }
+    }
+
+    /// Checks the caller ID of a call that the bot makes. The comparison is literal, because the text goes
+    /// into From as it is.
+    ///
+    /// # Errors
+    /// The number is not one of the bot's.
+    pub fn check_caller(&self, caller: &str) -> Result<(), NotCalled> {
+        let is_own = |own: &str| match own.strip_suffix('*') {
+            Some(block) => caller
+                .strip_prefix(block)
+                .is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit())),
+            None => own == caller,
+        };
+        match &self.numbers {
+            Some(numbers) if !numbers.iter().any(|own| is_own(own)) => {
+                Err(NotCalled::ForeignCaller)
+            }
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -187,6 +210,8 @@ pub enum NotCalled {
         "the headers are X-* and User-to-User, each of one line, and 1 KiB with numbers and parameters"
     )]
     Headers,
+    #[error("the caller is not one of the bot's numbers")]
+    ForeignCaller,
     /// The node or the bot cannot take it now.
     #[error("{0}")]
     Unavailable(String),

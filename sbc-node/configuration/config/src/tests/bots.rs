@@ -109,3 +109,51 @@ fn the_bot_of_a_class_is_checked_before_a_trunk_uses_it() {
         assert_eq!(problems.err().unwrap_or_default(), [mistakes[0].message.clone()]);
     }
 }
+
+/// A hoster whose tenant `b.example` has the number +4940222100, and a bot with further `keys`.
+fn with_tenants(keys: &str) -> Result<Config, Vec<String>> {
+    let hoster = "[[trunk]]\nname = \"phones\"\ninterface = \"out\"\n\
+        [registrar]\ntrunk = \"phones\"\ndomains = [\"a.example\", \"b.example\"]\ntenants = true\n\
+        [[user]]\nname = \"100\"\ndomain = \"b.example\"\naliases = \"+4940222100\"\n\
+        ha1-md5 = \"00112233445566778899aabbccddeeff\"\n";
+    checked("n1", &(bot("a", "").replace(" }", &format!("{keys} }}")) + hoster))
+}
+
+fn warnings_about_bots(config: &Config) -> Vec<&str> {
+    let messages = config.mentioned.doubts.iter().map(|warning| warning.message.as_str());
+    messages.filter(|message| message.contains(" bot ")).collect()
+}
+
+#[test]
+fn a_bot_of_a_tenant_presents_only_the_numbers_that_it_is_given() {
+    let config = with_tenants(", tenant = \"A.example\", numbers = [\"500\"]").expect("valid");
+    let trunk = config.routing.trunks.iter().find(|trunk| trunk.is_bot()).expect("a bot");
+    assert_eq!(trunk.bot_tenant.as_deref(), Some("a.example"));
+    assert_eq!(config.bots[0].numbers, Some(vec!["500".into()]));
+    assert_eq!(warnings_about_bots(&config), [""; 0]);
+    let config = with_tenants(", tenant = \"a.example\"").expect("valid");
+    assert_eq!(config.bots[0].numbers, Some(Vec::new()));
+
+    assert!(with_tenants(", tenant = \"c.example\"").is_err());
+    assert!(with_tenants(", numbers = [\"*\"]").is_err());
+    let without_tenants = bot("a", "").replace(" }", ", tenant = \"a.example\" }");
+    assert!(checked("n1", &without_tenants).is_err());
+}
+
+#[test]
+fn a_bot_that_could_pose_as_somebody_else_works_with_a_warning() {
+    let account = format!(", account-sid = \"AC{0}\", secret = \"{0}\" }}", "0".repeat(32));
+    for (config, wanted) in [
+        (with_tenants(""), "belongs to no tenant"),
+        (with_tenants(", tenant = \"a.example\", numbers = [\"+4940222*\"]"), "b.example has"),
+        (checked("n1", &bot("a", "").replace(" }", &account)), "any caller ID"),
+    ] {
+        let config = config.expect("valid");
+        let [warning] = warnings_about_bots(&config)[..] else {
+            panic!("{:?}", config.mentioned.doubts)
+        };
+        assert!(warning.contains(wanted), "{warning}");
+    }
+    assert_eq!(with_tenants("").expect("valid").bots[0].numbers, None);
+    assert_eq!(warnings_about_bots(&with_tenants(", numbers = []").expect("valid")), [""; 0]);
+}

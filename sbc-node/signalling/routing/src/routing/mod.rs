@@ -200,6 +200,11 @@ impl<'a> RouteQuery<'a> {
         if self.leaves_tenant { Some(self.ruri_host.into()) } else { self.tenant.map(Into::into) }
     }
 
+    /// The domain that `tenant` of a route matches: the domain of the user, or the tenant of a bot.
+    fn sender_domain(&self) -> &str {
+        self.user.map(UserId::domain).or(self.tenant).unwrap_or("")
+    }
+
     /// The query with a P-Asserted-Identity that we assert ourselves, if there is one.
     pub fn asserting(self, user: Option<&'a str>) -> RouteQuery<'a> {
         match user {

@@ -123,7 +123,7 @@ impl RouteMatch {
             Some("realm")
         } else if !is_among(&self.domains, query.ruri_host) {
             Some("domain")
-        } else if !is_among(&self.tenants, query.user.map_or("", UserId::domain)) {
+        } else if !is_among(&self.tenants, query.sender_domain()) {
             Some("tenant")
         } else if !self.takes_user(query.user) {
             Some("user")

@@ -99,6 +99,8 @@ pub struct TrunkConfig {
     pub sources: Vec<Source>,
     /// The trunk has no sources, not even its peers.
     pub outbound_only: bool,
+    /// The tenant that the trunk's bot belongs to. The bot reaches users as a phone of that tenant does.
+    pub bot_tenant: Option<Box<str>>,
     /// The cell of a fleet that has all its calls.
     pub cell: Option<Arc<str>>,
     /// New requests to it leave through the front of the fleet.
@@ -209,6 +211,7 @@ impl TrunkConfig {
             users: false,
             sources: Vec::new(),
             outbound_only: false,
+            bot_tenant: None,
             cell: None,
             through_front: false,
             enabled: true,

@@ -6,8 +6,13 @@ use sbc_bot_types::OutgoingCall;
 use super::*;
 use crate::sbc::Path;
 
-fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
+fn calling(to: &str, header: (&str, &str)) -> Result<World, NotCalled> {
+    calling_from("+4930200", to, header)
+}
+
+fn calling_from(caller: &str, to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
     let mut setup = setup(Some("100"));
+    setup.settings.numbers = Some(vec!["+4930200".into()]);
     setup.settings.sip_headers.insert("agent_id".to_owned(), "7".to_owned());
     let new = NewCall {
         path: Path { shard: 0, interface: InterfaceId(1), peer: setup.settings.peer },
@@ -18,7 +23,7 @@ fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
     let call = OutgoingCall {
         trunk: "assistant".to_owned(),
         to: to.to_owned(),
-        caller: "+4930200".to_owned(),
+        caller: caller.to_owned(),
         headers: [(name.to_owned(), value.to_owned())].into(),
         parameters: [("prompt".to_owned(), "Hi".to_owned())].into(),
     };
@@ -93,6 +98,11 @@ fn a_bot_that_is_down_and_a_refusal_of_the_core_are_errors() {
     assert_eq!(branch(&w.sip[0]), branch(&invite));
     assert_eq!(w.orders.last(), Some(&LinkOrder::Close(CloseCode::Normal)));
     assert!(w.is_over() && w.events("stop").is_empty());
+}
+
+#[test]
+fn a_call_from_a_number_that_is_not_the_bots_does_not_begin() {
+    assert_eq!(calling_from("100", "1", ("X-A", "")).err(), Some(NotCalled::ForeignCaller));
 }
 
 #[test]

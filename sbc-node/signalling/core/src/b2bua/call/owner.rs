@@ -98,7 +98,7 @@ pub(crate) struct Owner {
     pub(crate) outsider: Option<Outsider>,
 }
 
-/// The peer of a trunk that transfers a call. It belongs to no tenant itself.
+/// The peer of a trunk that transfers a call. It belongs to no tenant itself, unless it is a bot with one.
 #[derive(Clone, Debug)]
 pub(crate) struct Outsider {
     /// The tenant whose call it transfers.

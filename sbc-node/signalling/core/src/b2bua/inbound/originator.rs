@@ -107,10 +107,14 @@ impl Originator {
         is_own.then_some(caller)
     }
 
-    /// The tenant that the requests of this party stay in; `None` for a trunk, and without tenants.
+    /// The tenant that the requests of this party stay in; `None` without tenants, and for a trunk
+    /// unless its bot belongs to one.
     pub(crate) fn tenant(&self, cx: &Cx<'_>) -> Option<&str> {
-        let registrar = cx.users.registrar.as_ref().filter(|_| self.owner.trunk.config.users)?;
-        registrar.policy().tenant_of(self.owner.user.as_ref())
+        let config = &self.owner.trunk.config;
+        if !config.users {
+            return config.bot_tenant.as_deref();
+        }
+        cx.users.registrar.as_ref()?.policy().tenant_of(self.owner.user.as_ref())
     }
 
     /// The tenant in which this party names users: its own, or that of the call which it transfers.
@@ -120,11 +124,11 @@ impl Originator {
 
     /// Whether a transfer by this party may put a call into a park slot.
     pub(crate) fn may_park(&self, cx: &Cx<'_>, slot: &UserId) -> bool {
-        let Some(outsider) = &self.owner.outsider else {
+        if self.owner.outsider.is_none() {
             return self.tenant(cx).is_none_or(|tenant| tenant == slot.domain());
-        };
+        }
         let has_tenants = cx.users.registrar.as_ref().is_some_and(|r| r.policy().tenants);
-        if has_tenants && outsider.tenant.as_deref() != Some(slot.domain()) {
+        if has_tenants && self.scope(cx) != Some(slot.domain()) {
             return false;
         }
         let config = &self.owner.trunk.config;

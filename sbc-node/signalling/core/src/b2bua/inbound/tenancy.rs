@@ -9,7 +9,7 @@ use crate::b2bua::view::CallView;
 use crate::contract::{Billing, ReplicatedCall};
 use crate::media::Side;
 use crate::registrar::is_public_number;
-use crate::routing::{Numbers, Plan};
+use crate::routing::{Numbers, Plan, TrunkConfig};
 use crate::rules::Draft;
 use crate::sip::{Message, NameAddr, UriRef};
 use crate::user_id::UserId;
@@ -20,13 +20,15 @@ pub(crate) fn present_caller(
     cx: &Cx<'_>,
     plan: &mut Plan,
     at: usize,
-    sender: Option<&UserId>,
+    (source, sender): (&TrunkConfig, Option<&UserId>),
     callee: &UserId,
 ) {
     let Some(hop) = plan.targets.get_mut(at) else { return };
     // The tenant of the plan is that of the user who forwards or transfers the call.
     let stays = plan.tenant.as_deref().map(|tenant| tenant.eq_ignore_ascii_case(callee.domain()));
-    let is_foreign = are_apart(cx, sender, Some(callee));
+    let bot_tenant = source.bot_tenant.as_deref();
+    let is_foreign = are_apart(cx, sender, Some(callee))
+        || bot_tenant.is_some_and(|tenant| !tenant.eq_ignore_ascii_case(callee.domain()));
     if is_foreign || stays == Some(false) {
         hop.set_apart();
     }

@@ -275,7 +275,7 @@ impl Relays {
                 relay.failure.get_or_insert(480);
                 let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
                 if let Ok(ask) = &ask {
-                    let sender = relay.user.as_ref();
+                    let sender = (&relay.from.config, relay.user.as_ref());
                     let callee = UserId::new(&*ask.aor);
                     tenancy::present_caller(cx, &mut relay.plan, relay.hop, sender, &callee);
                     if is_message && queue_plan(cx).is_some_and(|it| it.serves(callee.aor())) {

@@ -34,7 +34,8 @@ impl Dialer<'_> {
         };
         let user = UserId::new(&*ask.aor);
         let trunk = hop.trunk.clone();
-        tenancy::present_caller(cx, &mut search.plan, at, self.account.a.user.as_ref(), &user);
+        let sender = (&self.account.a.trunk.config, self.account.a.user.as_ref());
+        tenancy::present_caller(cx, &mut search.plan, at, sender, &user);
         self.account.facts.user_called(&user);
         trying.users.push(CalledUser { user: user.clone(), attempt: number, trunk });
         if self.reach_service(cx, number, &user) {

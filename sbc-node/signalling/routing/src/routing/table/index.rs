@@ -77,7 +77,7 @@ impl Facet {
                 query.tenant.and_then(lower),
                 user.and_then(|user| lower(user.domain())),
             ],
-            Tenant => [lower(user.map_or("", |user| user.domain())), None, None],
+            Tenant => [lower(query.sender_domain()), None, None],
             User => [user.and_then(|u| lower(u.aor())), user.and_then(|u| lower(u.name())), None],
         }
     }

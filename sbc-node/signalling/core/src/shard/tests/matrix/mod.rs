@@ -4,6 +4,7 @@
 //! rows. Every cell is played. One with a [`Reason`] must show that the rule does not hold there, so no
 //! exception outlives its cause.
 
+mod bot_tenant;
 mod bot_transfers;
 mod owners;
 mod plays;
