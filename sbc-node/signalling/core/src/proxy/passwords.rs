@@ -4,7 +4,7 @@
 //!
 //! | response to a request with credentials | meaning |
 //! |---|---|
-//! | 2xx | the password is right |
+//! | 2xx, or a callee's 486, 600 or 603 | the password is right |
 //! | 403 | the password is wrong |
 //! | 401 or 407 with `stale=true` | the nonce was stale |
 //! | 401 or 407 with the nonce that the request has used | the password is wrong |
@@ -17,8 +17,8 @@ use std::hash::Hash;
 use std::time::Instant;
 
 use super::token::{Credentials, concerns};
-use crate::digest::{self, refused_credentials};
-use crate::guard::Guard;
+use crate::digest::refused_credentials;
+use crate::guard::{Guard, login_of};
 use crate::net::Flow;
 use crate::sip::{HeaderName, Message};
 
@@ -44,57 +44,35 @@ impl FinalResponse<'_> {
             }
         }
         let is_logged_in = || login.is_some_and(|login| guard.is_logged_in(now, self.flow, login));
+        let key = (login, purpose_of(self.response));
         match self.response.status().unwrap_or(0) {
-            200..300 if self.credentials.has_any() => {
-                guard.retry_accepted(source, (login, purpose_of(self.response)));
+            // Only a callee is busy or declines, so the server has let the request pass.
+            200..300 | 486 | 600 | 603 if self.credentials.has_any() => {
+                guard.retry_accepted(source, key);
+                // A PBX that never registers has no other way to clear its 403s for barred numbers.
+                if concerns(self.response, "INVITE") {
+                    guard.auth_succeeded(source);
+                }
             }
             // A 404 to other requests concerns their target, not their sender.
             404 if concerns(self.response, "REGISTER") => {
                 let user = self.response.to().ok().and_then(|to| to.uri().ok()?.user());
                 guard.unknown_user(now, source, user.unwrap_or(""));
             }
-            403 if self.credentials.has_any() && !is_logged_in() => guard.auth_failed(now, source),
-            401 | 407 if self.is_challenged_again() && !is_logged_in() => {
-                if self.is_nonce_current() {
-                    guard.auth_failed(now, source);
-                } else {
-                    guard.challenged_again(now, source, (login, purpose_of(self.response)));
-                }
+            _ if self.refuses_credentials() && !is_logged_in() => {
+                guard.credentials_refused(now, source, self.request, self.response, key);
             }
             _ => {}
         }
     }
 
-    /// Whether the response challenges credentials that the request had, and does not call them stale.
-    fn is_challenged_again(&self) -> bool {
+    /// Whether the response refuses credentials that the request had, and does not call them stale.
+    fn refuses_credentials(&self) -> bool {
+        if self.response.status() == Some(403) {
+            return self.credentials.has_any();
+        }
         refused_credentials(self.response).is_some_and(|name| self.credentials.has(name))
     }
-
-    /// Whether the challenge offers a nonce that the request has used, which therefore was not stale.
-    fn is_nonce_current(&self) -> bool {
-        let Some(request) = self.request else { return false };
-        let names = [HeaderName::WwwAuthenticate, HeaderName::ProxyAuthenticate];
-        let lines = names.into_iter().flat_map(|name| self.response.lines(name));
-        lines.filter_map(|line| digest::Challenge::parse(line).ok()).any(|challenge| {
-            credential_lines(request)
-                .filter_map(|line| digest::Credentials::parse(line).ok())
-                .any(|credentials| credentials.nonce == challenge.nonce)
-        })
-    }
-}
-
-fn credential_lines(request: &Message) -> impl Iterator<Item = &str> {
-    let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
-    names.into_iter().flat_map(|name| request.lines(name))
-}
-
-/// The name and realm in the only credentials of a request, and the domain in which a server may look it up.
-fn login_of(request: &Message) -> Option<[&str; 3]> {
-    let mut lines = credential_lines(request);
-    let (Some(line), None) = (lines.next(), lines.next()) else { return None };
-    let user = if concerns(request, "REGISTER") { request.to() } else { request.from() };
-    let credentials = digest::Credentials::parse(line).ok()?;
-    Some([credentials.username, credentials.realm, user.ok()?.uri().ok()?.host()])
 }
 
 /// The parts of a response that its request shares with its retry. The method is among them, so that a

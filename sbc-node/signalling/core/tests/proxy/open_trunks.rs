@@ -173,6 +173,21 @@ fn a_registered_user_that_dials_barred_numbers_is_not_banned() {
 }
 
 #[test]
+fn a_pbx_that_never_registers_is_not_banned_for_barred_numbers_among_its_calls() {
+    for is_stateless in [false, true] {
+        for usual in [200, 486] {
+            let mut w = guarded(is_stateless, |_| {});
+            let invite = Text::request("INVITE", PHONE).with(CREDENTIALS);
+            for n in 0..45 {
+                let status = if n % 3 == 0 { usual } else { 403 };
+                exchange(&mut w, &invite, n, |sent| sent.response(status));
+            }
+            assert!(!is_banned(&w, PHONE), "{usual}");
+        }
+    }
+}
+
+#[test]
 fn an_office_whose_nonces_are_all_stale_is_not_banned() {
     let blf_key =
         |n| Text::request("SUBSCRIBE", PHONE).with(CREDENTIALS).replace("bob", &format!("key{n}"));

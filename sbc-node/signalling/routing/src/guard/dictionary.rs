@@ -13,6 +13,10 @@ use smallvec::SmallVec;
 
 use super::rechallenge::PendingChallenges;
 
+/// Successful logins clear at most this many times the limit of failures in one period. That is enough for
+/// an office with a few misconfigured phones, and stops a guesser that logs in to its own account in between.
+const CLEARED_PER_LIMIT: u16 = 10;
+
 /// The limits at which a source is taken for a dictionary attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DictionaryConfig {
@@ -40,6 +44,8 @@ impl Default for DictionaryConfig {
 struct Record {
     since: Instant,
     failures: u16,
+    /// The failures that successful logins have cleared in this period.
+    cleared: u16,
     /// Hashes of the unknown users in its requests.
     users: SmallVec<[u64; 8]>,
     pending: PendingChallenges,
@@ -94,10 +100,13 @@ impl Dictionary {
         self.forget_if(reached, source)
     }
 
-    /// Clears the failures of a source after a good authentication: somebody mistyped.
+    /// Clears the failures of a source after a good authentication, up to the allowance of its period.
     pub fn auth_succeeded(&mut self, source: IpAddr) {
         if let Some(record) = self.sources.get_mut(&source.to_canonical()) {
-            record.failures = 0;
+            let allowance = self.config.failures.saturating_mul(CLEARED_PER_LIMIT);
+            let cleared = record.failures.min(allowance.saturating_sub(record.cleared));
+            record.failures -= cleared;
+            record.cleared += cleared;
         }
     }
 
@@ -140,6 +149,7 @@ impl Dictionary {
         let fresh = || Record {
             since: now,
             failures: 0,
+            cleared: 0,
             users: SmallVec::new(),
             pending: PendingChallenges::default(),
         };
@@ -171,6 +181,17 @@ mod tests {
         assert!(!d.auth_failed(later, ip(1)) && !d.auth_failed(later, ip(1)));
         assert!(d.auth_failed(later, ip(1)));
         assert!(d.is_empty());
+    }
+
+    #[test]
+    fn logins_between_guesses_do_not_allow_unlimited_guessing() {
+        let t0 = Instant::now();
+        let mut d = Dictionary::new(DictionaryConfig::default());
+        let banned_at = (1..1_000).find(|_| {
+            d.auth_succeeded(ip(1));
+            d.auth_failed(t0, ip(1))
+        });
+        assert_eq!(banned_at, Some(220));
     }
 
     #[test]

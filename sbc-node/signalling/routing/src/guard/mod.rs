@@ -51,6 +51,7 @@ pub use fraud::{Finding, Fraud, FraudKind, FraudProfile, Severity, Threshold};
 pub use overload::{Overload, OverloadConfig, Work};
 pub use pike::{Hit, Pike, PikeConfig};
 pub use rate::{Algorithm, Exceeded, OverLimit, RateFacts, RateKey, RateLimit, Rates};
+pub use rechallenge::login_of;
 pub use refusal_log::RefusalLog;
 pub use refusal_log::{LatestRefusal, RefusalCount, Reporting};
 pub use scanner::{Fingerprint, ScannerError, Scanners, built_in};

@@ -10,6 +10,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use super::{BanReason, Guard, Guessed};
+use crate::digest::{Challenge, Credentials};
+use crate::sip::{HeaderName, Message, Method};
 
 /// The time that a phone has to get its request accepted. It allows for four retransmissions over UDP.
 const RETRY_WITHIN: Duration = Duration::from_secs(8);
@@ -37,12 +39,50 @@ impl PendingChallenges {
     }
 }
 
+fn credential_lines(request: &Message) -> impl Iterator<Item = &str> {
+    let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
+    names.into_iter().flat_map(|name| request.lines(name))
+}
+
+/// The name and realm in the only credentials of a request, and the domain in which a server may look it up.
+pub fn login_of(request: &Message) -> Option<[&str; 3]> {
+    let mut lines = credential_lines(request);
+    let (Some(line), None) = (lines.next(), lines.next()) else { return None };
+    let is_register = request.method() == Some(&Method::Register);
+    let user = if is_register { request.to() } else { request.from() };
+    let credentials = Credentials::parse(line).ok()?;
+    Some([credentials.username, credentials.realm, user.ok()?.uri().ok()?.host()])
+}
+
+/// Whether a challenge offers a nonce that the request has used, which therefore was not stale.
+fn is_nonce_current(request: &Message, response: &Message) -> bool {
+    let names = [HeaderName::WwwAuthenticate, HeaderName::ProxyAuthenticate];
+    let lines = names.into_iter().flat_map(|name| response.lines(name));
+    lines.filter_map(|line| Challenge::parse(line).ok()).any(|challenge| {
+        credential_lines(request)
+            .filter_map(|line| Credentials::parse(line).ok())
+            .any(|credentials| credentials.nonce == challenge.nonce)
+    })
+}
+
 impl Guard {
-    /// A server has challenged credentials from `source` again, without saying whether the password or
-    /// the nonce was at fault. `request` must be equal for a request and its retry.
-    pub fn challenged_again(&self, now: Instant, source: IpAddr, request: impl Hash) {
+    /// A server has answered credentials from `source` with 403, or with a challenge that does not call
+    /// them stale. `request` is `None` without a transaction. `key` must be equal for a request and its retry.
+    pub fn credentials_refused(
+        &self,
+        now: Instant,
+        source: IpAddr,
+        request: Option<&Message>,
+        response: &Message,
+        key: impl Hash,
+    ) {
+        if response.status() == Some(403)
+            || request.is_some_and(|it| is_nonce_current(it, response))
+        {
+            return self.auth_failed(now, source);
+        }
         let counted = self.counted_addr(source);
-        let request = self.hasher.hash_one(request);
+        let request = self.hasher.hash_one(key);
         if !self.is_trusted(source)
             && self.stripe(source).dictionary.challenged_again(now, counted, request)
         {
@@ -52,9 +92,9 @@ impl Guard {
     }
 
     /// The server has accepted a request with credentials, so its pending challenge was for a stale nonce.
-    pub fn retry_accepted(&self, source: IpAddr, request: impl Hash) {
+    pub fn retry_accepted(&self, source: IpAddr, key: impl Hash) {
         let counted = self.counted_addr(source);
-        let request = self.hasher.hash_one(request);
+        let request = self.hasher.hash_one(key);
         self.stripe(source).dictionary.retry_accepted(counted, request);
     }
 }

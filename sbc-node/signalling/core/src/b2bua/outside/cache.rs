@@ -40,6 +40,7 @@ use crate::b2bua::inbound::refused::{self, Answered};
 use crate::b2bua::message::wire;
 use crate::b2bua::served;
 use crate::digest::refused_credentials;
+use crate::guard::login_of;
 use crate::ids::ShardHint;
 use crate::invite_dialog::{CHALLENGES_MAX, answer_for};
 use crate::net::{Flow, Target};
@@ -445,6 +446,9 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
     let RegisterOrigin::Phone { server, flow, message: request, checked } = pending.origin else {
         return;
     };
+    if let Some(guard) = &cx.env.config.guard {
+        guard.retry_accepted(flow.remote.ip(), (&checked.aor, login_of(&request)));
+    }
     let Some(target) = pending.target else { return };
     let interface = usize::from(pending.trunk.config.interface.0);
     let listener = cx.env.config.interfaces.get(interface).and_then(|i| i.listener_for(&target));
@@ -521,7 +525,8 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
     let is_refresh = is_ims_phone && status == 401;
     let is_wrong = !is_refresh && refused_credentials(message).is_some_and(has_guess);
     if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| is_wrong) {
-        guard.auth_failed(cx.now, flow.remote.ip());
+        let key = (&checked.aor, login_of(&request));
+        guard.credentials_refused(cx.now, flow.remote.ip(), Some(&request), message, key);
     }
     if matches!(status, 403 | 404)
         && let Some(registrar) = &mut cx.users.registrar
