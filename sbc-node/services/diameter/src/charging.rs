@@ -36,6 +36,7 @@ const SUBSCRIPTION_ID_TYPE: Code = Code(0, 450);
 const MULTIPLE_SERVICES_INDICATOR: Code = Code(0, 455);
 pub(crate) const MULTIPLE_SERVICES_CREDIT_CONTROL: Code = Code(0, 456);
 const SERVICE_CONTEXT_ID: Code = Code(0, 461);
+const QOS_FINAL_UNIT_INDICATION: Code = Code(0, 669);
 const ACCOUNTING_RECORD_TYPE: Code = Code(0, 480);
 const ACCOUNTING_RECORD_NUMBER: Code = Code(0, 485);
 
@@ -192,14 +193,19 @@ pub(crate) fn credit_answer(avps: &Avps) -> Option<CreditAnswer> {
     let granted = service.find_group(GRANTED_SERVICE_UNIT).unwrap_or_default();
     let parts = granted.find(CC_SERVICE_SPECIFIC_UNITS).and_then(|it| it.try_into().ok());
     let refund = service.find(REFUND_INFORMATION).filter(|it| it.len() <= REFUND_BYTES_MAX);
+    // RFC 8506 §3.2: the command may have these beside its services. §5.6 allows either indication.
+    let is_final = [service, avps].iter().any(|level| {
+        level.find(FINAL_UNIT_INDICATION).is_some()
+            || level.find(QOS_FINAL_UNIT_INDICATION).is_some()
+    });
     Some(CreditAnswer {
         result: service.result().filter(|_| of_request == SUCCESS).unwrap_or(of_request),
         is_of_service: of_request == SUCCESS,
         server: avps.origin_host()?.to_owned(),
         granted_s: granted.find_number(CC_TIME).unwrap_or(0),
         granted_parts: parts.map(u64::from_be_bytes),
-        validity_s: service.find_number(VALIDITY_TIME),
-        is_final: service.find(FINAL_UNIT_INDICATION).is_some(),
+        validity_s: service.find_number(VALIDITY_TIME).or_else(|| avps.find_number(VALIDITY_TIME)),
+        is_final,
         may_fail_over: avps.find_number(CC_SESSION_FAILOVER).map(|it| it == FAILOVER_SUPPORTED),
         continues: avps.find_number(CREDIT_CONTROL_FAILURE_HANDLING).map(|it| it == CONTINUE),
         refund_information: refund.unwrap_or_default().to_vec(),

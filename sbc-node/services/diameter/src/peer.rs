@@ -32,6 +32,7 @@ const DISCONNECT_PEER: u32 = 282;
 const HOST_IP_ADDRESS: Code = Code(0, 257);
 const SUPPORTED_VENDOR_ID: Code = Code(0, 265);
 const VENDOR_ID: Code = Code(0, 266);
+const LIMITED_SUCCESS: u32 = 2002;
 const COMMAND_UNSUPPORTED: u32 = 3001;
 const RELAY: u32 = u32::MAX;
 
@@ -118,12 +119,14 @@ impl Local {
 
     fn answer(&self, request: &Message, on_request: OnRequest<'_>) -> Message {
         let session = request.avps.find_text(SESSION_ID).unwrap_or("");
-        let about = |kind| if on_request(session, kind) { SUCCESS } else { UNKNOWN_SESSION_ID };
+        let about =
+            |kind, known| if on_request(session, kind) { known } else { UNKNOWN_SESSION_ID };
         let result = match request.command {
             // RFC 6733 §5.4: the peer closes the connection when it has the answer.
             DEVICE_WATCHDOG | DISCONNECT_PEER => SUCCESS,
-            ABORT_SESSION => about(ServerRequest::Abort),
-            RE_AUTH => about(ServerRequest::Reauthorise),
+            ABORT_SESSION => about(ServerRequest::Abort, SUCCESS),
+            // RFC 8506 §5.5: this code announces the update request that completes the procedure.
+            RE_AUTH => about(ServerRequest::Reauthorise, LIMITED_SUCCESS),
             _ => COMMAND_UNSUPPORTED,
         };
         let avps =

@@ -57,6 +57,24 @@ fn rfc4006_5_1_2_the_result_of_the_service_counts_if_the_request_has_succeeded()
 }
 
 #[test]
+fn rfc8506_the_last_grant_and_its_validity_are_read_in_the_service_and_in_the_command() {
+    let units = || Avps::default().group(GRANTED_SERVICE_UNIT, &Avps::default().number(CC_TIME, 9));
+    let read = |command: Avps, service: Avps| {
+        let avps = command.group(MULTIPLE_SERVICES_CREDIT_CONTROL, &service);
+        let answer = charging::credit_answer(&avps).unwrap();
+        (answer.is_final, answer.validity_s)
+    };
+    assert_eq!(read(result(SUCCESS), units()), (false, None));
+    for indication in [430, 669] {
+        let terminate = Avps::default().number(Code(0, 449), 0);
+        let marked =
+            |avps: Avps| avps.group(Code(0, indication), &terminate).number(Code(0, 448), 3);
+        assert_eq!(read(marked(result(SUCCESS)), units()), (true, Some(3)));
+        assert_eq!(read(result(SUCCESS), marked(units())), (true, Some(3)));
+    }
+}
+
+#[test]
 fn rfc4006_5_7_the_server_decides_on_failover_and_failure_handling() {
     let read = |avps: Avps| {
         let answer = charging::credit_answer(&avps).unwrap();
