@@ -39,6 +39,8 @@ const IS_REPORT: u8 = 0x3c;
 const IS_INTERMEDIATE: u8 = 0x20;
 /// The `protocol_id` of a message that must not be shown (TS 23.040 §9.2.3.9).
 const TYPE_0: u8 = 0x40;
+/// The values of `protocol_id` that address the SIM or the device itself, in the same section.
+const DOWNLOADS: std::ops::RangeInclusive<u8> = 0x7c..=0x7f;
 /// The longest address of any PDU. More is cut off.
 const TEXT_BYTES_MAX: usize = 64;
 
@@ -216,11 +218,17 @@ pub(crate) fn delivery(id: u32, body: &[u8]) -> Option<Delivery> {
             Some(_) | None => Delivery::Nothing,
         });
     }
-    if protocol == TYPE_0 {
+    if protocol == TYPE_0 || DOWNLOADS.contains(&protocol) {
         return Some(Delivery::Nothing);
     }
-    let (place, data) =
-        if class & HAS_HEADER == 0 { (None, data) } else { text::without_header(data)? };
+    let (text::Header { place, has_ports }, data) = if class & HAS_HEADER == 0 {
+        (text::Header::default(), data)
+    } else {
+        text::without_header(data)?
+    };
+    if has_ports {
+        return Some(Delivery::Nothing);
+    }
     // TS 23.040 §9.2.3.24.1: an impossible place is ignored.
     let is_possible = |place: &Place| place.total > 1 && (1..=place.total).contains(&place.number);
     let place = fields.segment().filter(is_possible).or(place.filter(is_possible));
@@ -282,6 +290,15 @@ mod tests {
     #[test]
     fn ts23040_9_2_3_9_a_message_of_type_0_is_not_shown() {
         let body = [ADDRESSES, b"\0\x40\0\0\0\0\0\0\0\x01a"].concat();
+        assert_eq!(delivery(DELIVER_SM, &body), Some(Delivery::Nothing));
+    }
+
+    #[test]
+    fn ts23040_a_message_for_an_application_or_the_sim_is_not_shown() {
+        for ports in ["\x06\x05\x04\x15\x7d\0\0a", "\x04\x04\x02\x10\0a"] {
+            assert_eq!(delivered(HAS_HEADER, ports, b""), Some(Delivery::Nothing));
+        }
+        let body = [ADDRESSES, b"\0\x7f\0\0\0\0\0\0\0\x01a"].concat();
         assert_eq!(delivery(DELIVER_SM, &body), Some(Delivery::Nothing));
     }
 }

@@ -150,14 +150,24 @@ pub(crate) fn header(reference: u8, total: u8, number: u8) -> [u8; 6] {
     [5, 0, 3, reference, total, number]
 }
 
+/// The elements of a user data header that the gateway acts on.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) place: Option<Place>,
+    /// The message is for an application, not for a person (TS 23.040 §9.2.3.24.3 and §9.2.3.24.4).
+    pub(crate) has_ports: bool,
+}
+
 /// Takes the user data header off a message. `None` if it is malformed.
-pub(crate) fn without_header(data: &[u8]) -> Option<(Option<Place>, &[u8])> {
+pub(crate) fn without_header(data: &[u8]) -> Option<(Header, &[u8])> {
     let (length, rest) = data.split_first()?;
     let (mut elements, text) = rest.split_at_checked(usize::from(*length))?;
     let mut place = None;
+    let mut has_ports = false;
     while let [id, length, rest @ ..] = elements {
         let (value, next) = rest.split_at_checked(usize::from(*length))?;
         elements = next;
+        has_ports |= matches!(id, 4 | 5);
         place = match (id, value) {
             (0, &[reference, total, number]) => {
                 Some(Place { reference: reference.into(), total, number })
@@ -168,7 +178,7 @@ pub(crate) fn without_header(data: &[u8]) -> Option<(Option<Place>, &[u8])> {
             (_, _) => place,
         };
     }
-    Some((place, text))
+    Some((Header { place, has_ports }, text))
 }
 
 #[cfg(test)]
@@ -221,7 +231,10 @@ mod tests {
     fn a_header_may_have_a_long_reference_and_other_elements() {
         let place = Place { reference: 0x0102, total: 3, number: 2 };
         let data = [9, 0x24, 1, 1, 8, 4, 1, 2, 3, 2, b'x'];
-        assert_eq!(without_header(&data), Some((Some(place), &b"x"[..])));
+        assert_eq!(
+            without_header(&data),
+            Some((Header { place: Some(place), has_ports: false }, &b"x"[..]))
+        );
         assert_eq!(without_header(&[5, 0, 4, 1, 2, 1]), None);
     }
 
