@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_bot_types::{
-    CallsError, CallsReply, CallsRequest, Form, NotCalled, OutgoingCall, Parameters, call_id_of,
+    CallsError, CallsReply, CallsRequest, Form, NotCalled, OutgoingCall, Parameters, side_id_of,
 };
 use sbc_files::time::unix_ms;
 use sbc_http::Url;
@@ -81,11 +81,11 @@ impl Gateway {
                 }
             }
             CallsRequest::Fetch(sid) => {
-                let call = call_id_of(&sid);
+                let call = side_id_of(&sid);
                 Ok(self.row(trunk, call, has_majority).await?.resource(&bot.settings, call))
             }
             CallsRequest::Update(sid, form) => {
-                let call = call_id_of(&sid);
+                let call = side_id_of(&sid);
                 self.update(&bot, call, self.row(trunk, call, has_majority).await?, form).await
             }
         }
@@ -145,7 +145,7 @@ impl Gateway {
             }
             // A callee may refuse at once, and a bot expects that in its callback.
             Err(NotCalled::Refused { call, status, .. })
-                if Status::of_failure(status) != Status::Failed =>
+                if Status::of_failure(status, false) != Status::Failed =>
             {
                 Ok(row.resource(&bot.settings, &call))
             }
@@ -244,7 +244,7 @@ mod tests {
 
     use bytes::Bytes;
     use futures_util::future::BoxFuture;
-    use sbc_bot_types::BotReport;
+    use sbc_bot_types::{BotReport, BotSettings, call_id_of};
     use sbc_table::Row as _;
 
     use super::*;
@@ -327,6 +327,26 @@ mod tests {
         let settings = &gateway.bot_of("assistant").unwrap().settings;
         let checked = ["1", "+4930555200", "11"].map(|caller| settings.check_caller(caller));
         assert_eq!(checked, [Ok(()), Ok(()), Err(NotCalled::ForeignCaller)]);
+    }
+
+    #[test]
+    fn the_called_side_of_a_bots_call_to_itself_has_a_sid_of_its_own() {
+        let gateway = gateway();
+        let settings = BotSettings { account: Some("AC1".into()), ..settings("") };
+        let call = "0123456789abcdef";
+        let key = row::key("assistant", call);
+        let _session = gateway.ledger.attach(&key);
+        assert_eq!(gateway.id_of_callee("assistant", call), call, "a second attempt");
+        gateway.ledger.note_outgoing(&key);
+        assert_eq!(gateway.id_of_callee("other", call), call);
+        let called = gateway.id_of_callee("assistant", call);
+        let sids = [call, &called].map(|id| settings.call_sid(id));
+        assert_eq!(
+            sids,
+            ["CA00000000000000000123456789abcdef", "CA00000000000000010123456789abcdef"]
+        );
+        assert_eq!(sids.each_ref().map(|sid| side_id_of(sid)), [call, &called]);
+        assert_eq!(sids.each_ref().map(|sid| call_id_of(sid)), [call, call]);
     }
 
     #[tokio::test]

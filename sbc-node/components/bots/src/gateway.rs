@@ -13,7 +13,7 @@ use media_sockets::{InternalNetwork, InternalSocket};
 use parking_lot::{Mutex, RwLock};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
-use sbc_bot_types::{NotCalled, OutgoingCall};
+use sbc_bot_types::{NotCalled, OutgoingCall, called_side};
 use sbc_files::time::unix_ms;
 use sbc_sip::sip::{self, Limits, Message, Method};
 use tokio::sync::oneshot;
@@ -166,10 +166,22 @@ impl Gateway {
             // The core repeats the INVITE if it still has the call.
             let Ok(()) = inbox.call.changed().await else { return };
             // The bot and the call's row keep their first id, also after a transfer and a takeover.
-            let call = first_call(&invite).unwrap_or(&inbox.call.borrow()).to_owned();
+            let call = match first_call(&invite) {
+                Some(call) => call.to_owned(),
+                None => gateway.id_of_callee(&bot.settings.trunk, &inbox.call.borrow()),
+            };
             inbox.call.mark_changed();
             gateway.answer(bot, call, path, invite, inbox).await;
         });
+    }
+
+    /// A bot that calls its own number is on both sides of one call, and needs an id for each.
+    pub(crate) fn id_of_callee(&self, trunk: &str, call: &str) -> String {
+        if self.ledger.is_outgoing(&row::key(trunk, call)) {
+            called_side(call)
+        } else {
+            call.to_owned()
+        }
     }
 
     /// Runs the task of a call, which owns its inbox, and then removes the call.
@@ -259,6 +271,7 @@ impl Gateway {
         let (mut setup, ports) =
             prepared.ok_or_else(|| unavailable("the node has no free port"))?;
         let worker = self.attach_script(&bot, &mut setup, Role::Party, row);
+        self.ledger.note_outgoing(&row::key(&call.trunk, &new.id));
         let session = Session::calling(Instant::now(), setup, &new, call)?;
         let key: Arc<str> = new.call_id.into();
         let inbox = self.calls.lock().admit_outgoing(&key);

@@ -38,7 +38,7 @@ pub(super) struct Bot {
     /// `"POST"` or `"GET"`. Default: `"POST"`.
     #[serde(default)]
     webhook_method: HttpMethod,
-    /// Longest time for a document of TwiML, for speech, and for a callback. Default: `"5s"`.
+    /// Longest time for a document of TwiML, for speech, and for a callback. Default: `"15s"`.
     webhook_timeout: Option<Spanned<Span>>,
     /// A URL that learns the end of each call, except those that the Calls resource creates. Default: none.
     status_callback: Option<Spanned<UrlText>>,

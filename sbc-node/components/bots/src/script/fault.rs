@@ -34,6 +34,17 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Twilio's number for this fault of a document.
+    pub(crate) fn error_code(&self) -> u32 {
+        match self {
+            Fault::Source(_, SourceError::Unreachable(_)) => 11_205,
+            Fault::Source(_, SourceError::TooLarge) | Fault::TooLarge => 11_750,
+            Fault::Source(..) | Fault::Loop => 11_200,
+            Fault::Host(_) | Fault::LeadsBack => 11_100,
+            _ => 12_100,
+        }
+    }
+
     /// The words for the log, the alarm and the Calls resource.
     pub(crate) fn in_full(&self) -> String {
         match self {

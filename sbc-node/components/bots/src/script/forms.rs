@@ -46,6 +46,8 @@ impl Fields<'_> {
         if keys.is_some_and(|keys| keys.len() > KEYS_MAX) {
             return Err(bad("SendDigits"));
         }
+        // Twilio ignores MachineDetection beside SendDigits, because a menu would time out before the verdict.
+        let detection = if keys.is_some() { None } else { self.detection()? };
         let keys = keys.map(|keys| Verb::Keys(keys.to_owned()));
         let verbs = self.verbs()?.unwrap_or_else(|| vec![default]);
         let row = CallRow {
@@ -55,7 +57,7 @@ impl Fields<'_> {
             verbs: keys.into_iter().chain(verbs).collect(),
             fallback: self.target("FallbackUrl", "FallbackMethod")?,
             callback: self.status_callback()?,
-            detection: self.detection()?,
+            detection,
             ring_s: Some(self.seconds("Timeout", 600)?.unwrap_or(60)),
             limit_s: Some(self.seconds("TimeLimit", LIMIT_S_MAX)?.unwrap_or(LIMIT_S)),
             ..CallRow::default()
@@ -198,6 +200,12 @@ pub(crate) mod tests {
         ] {
             assert_eq!(created(&format!("To=1&From=2&{field}")).unwrap_err().code, code, "{field}");
         }
+    }
+
+    #[test]
+    fn send_digits_turns_machine_detection_off() {
+        let row = created("To=1&From=2&MachineDetection=Enable&SendDigits=1").unwrap();
+        assert_eq!((row.detection, &row.verbs[0]), (None, &Verb::Keys("1".to_owned())));
     }
 
     #[test]

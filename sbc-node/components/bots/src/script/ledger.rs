@@ -58,6 +58,7 @@ struct Attached {
     updates: watch::Sender<Option<Update>>,
     /// The last write of its row, while its call is up on this node.
     saved: Option<Write>,
+    is_outgoing: bool,
 }
 
 impl State {
@@ -139,8 +140,21 @@ impl Ledger {
         let mut state = self.state.lock();
         let (sender, mut updates) = watch::channel(state.updates.get(key));
         updates.mark_changed();
-        state.sessions.insert(key.to_owned(), Attached { updates: sender, saved: None });
+        state
+            .sessions
+            .insert(key.to_owned(), Attached { updates: sender, saved: None, is_outgoing: false });
         (state.calls.get(key), updates)
+    }
+
+    /// Marks an attached session as the caller of its call.
+    pub(crate) fn note_outgoing(&self, key: &str) {
+        if let Some(session) = self.state.lock().sessions.get_mut(key) {
+            session.is_outgoing = true;
+        }
+    }
+
+    pub(crate) fn is_outgoing(&self, key: &str) -> bool {
+        self.state.lock().sessions.get(key).is_some_and(|session| session.is_outgoing)
     }
 
     /// The call has left this node, so a late write would hide the row of the next one.

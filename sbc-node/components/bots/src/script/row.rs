@@ -63,9 +63,11 @@ impl Status {
     }
 
     /// The end of a call that has got this SIP status.
-    pub(crate) fn of_failure(status: u16) -> Status {
+    pub(crate) fn of_failure(status: u16, has_rung: bool) -> Status {
         match status {
             486 | 600 | 603 => Status::Busy,
+            // A dialler must not count an attempt if the carrier has stayed silent.
+            408 | 487 if !has_rung => Status::Failed,
             408 | 480 | 487 => Status::NoAnswer,
             _ => Status::Failed,
         }
@@ -118,6 +120,9 @@ pub struct CallRow {
     pub(crate) moved_to: Option<String>,
     pub(crate) from: String,
     pub(crate) to: String,
+    /// The number that has forwarded an incoming call, and the display name of its caller.
+    pub(crate) forwarded_from: Option<String>,
+    pub(crate) caller_name: Option<String>,
     pub(crate) is_outgoing: bool,
     pub(crate) status: Status,
     /// The final response to an outgoing call.
@@ -253,8 +258,14 @@ impl CallRow {
             ("To", &*self.to),
             ("Called", &*self.to),
         ];
-        let verdict = self.answered_by.as_deref().map(|verdict| ("AnsweredBy", verdict));
-        let fields = fields.into_iter().chain(verdict);
+        let optional = [
+            ("AnsweredBy", &self.answered_by),
+            ("ForwardedFrom", &self.forwarded_from),
+            ("CallerName", &self.caller_name),
+        ];
+        let known =
+            optional.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
+        let fields = fields.into_iter().chain(known);
         Request {
             target,
             fields: fields.map(|(name, value)| (name.into(), value.into())).collect(),
@@ -266,6 +277,8 @@ impl CallRow {
     pub(crate) fn resource(&self, settings: &BotSettings, call: &str) -> String {
         let (account, sid) = (settings.account_sid(), settings.call_sid(call));
         let date = |ms: u64| Utc(ms).rfc2822();
+        // Only callbacks have the status `initiated`.
+        let status = if self.status == Status::Initiated { Status::Queued } else { self.status };
         let resource = json!({
             "sid": sid,
             "account_sid": account,
@@ -276,7 +289,9 @@ impl CallRow {
             "to": self.to,
             "to_formatted": self.to,
             "direction": self.direction(),
-            "status": self.status.as_str(),
+            "status": status.as_str(),
+            "forwarded_from": self.forwarded_from,
+            "caller_name": self.caller_name,
             "answered_by": self.answered_by,
             "date_created": date(self.created_ms),
             "date_updated": date(self.updated_ms),

@@ -1,5 +1,6 @@
 //! Reads TwiML. The parser takes no DTD, and so no entities.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use roxmltree::{Document, Error, Node, ParsingOptions};
@@ -34,10 +35,9 @@ pub(crate) fn read(bytes: &[u8], base: Option<&Url>, hosts: &Hosts) -> Result<Ve
         return Err(Fault::TooLarge);
     }
     let text = str::from_utf8(bytes).map_err(|_| Fault::NotXml)?;
-    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
     // Templates in the source of a bot often begin with a line break.
-    let document = Document::parse_with_options(text.trim_start(), options);
-    let document = document.map_err(|error| match error {
+    let text = with_prefixes_declared(text.trim_start());
+    let document = parse(&text).map_err(|error| match error {
         // The error page of a web server has one too.
         Error::DtdDetected if text.contains("<Response") => Fault::Dtd,
         Error::NodesLimitReached => Fault::TooLarge,
@@ -53,6 +53,19 @@ pub(crate) fn read(bytes: &[u8], base: Option<&Url>, hosts: &Hosts) -> Result<Ve
     fits(&reader.verbs, VERBS_BYTES_MAX)?;
     refuse_unsupported(&reader.verbs)?;
     Ok(reader.verbs)
+}
+
+fn parse(text: &str) -> Result<Document<'_>, Error> {
+    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
+    Document::parse_with_options(text, options)
+}
+
+/// Twilio accepts the prefix of Polly's SSML tags, as in `<amazon:effect>`, without a declaration.
+fn with_prefixes_declared(text: &str) -> Cow<'_, str> {
+    if text.contains("<amazon:") && matches!(parse(text), Err(Error::UnknownNamespace(..))) {
+        return text.replacen("<Response", "<Response xmlns:amazon='amazon'", 1).into();
+    }
+    text.into()
 }
 
 fn fits(value: &impl Serialize, bytes_max: usize) -> Result<(), Fault> {
@@ -135,9 +148,15 @@ impl Reader<'_> {
         if elements(element).next().is_none() {
             return Err(Fault::Bad("Stream"));
         }
+        let action = match name(element) {
+            "Connect" => self.linked(element, ["action", "method"])?,
+            _ => None,
+        };
         for noun in elements(element) {
             let verb = match (name(element), name(noun)) {
-                ("Connect", "Stream") => Verb::Connect(self.stream(noun)?),
+                ("Connect", "Stream") => {
+                    Verb::Connect(Stream { action: action.clone(), ..self.stream(noun)? })
+                }
                 ("Start", "Stream") => {
                     let stream = self.stream(noun)?;
                     fits(&stream, START_BYTES_MAX)?;
@@ -148,10 +167,7 @@ impl Reader<'_> {
             };
             self.verbs.push(verb);
         }
-        if name(element) == "Connect" {
-            let action = self.linked(element, ["action", "method"])?;
-            self.verbs.extend(action.map(Verb::redirect));
-        }
+        self.verbs.extend(action.map(Verb::redirect));
         Ok(())
     }
 
@@ -175,6 +191,7 @@ impl Reader<'_> {
                 Some(_) | None => Tracks::Inbound,
             },
             callback: self.linked(element, ["statusCallback", "statusCallbackMethod"])?,
+            action: None,
         })
     }
 
@@ -309,7 +326,7 @@ pub(crate) mod tests {
 
     const ALL: &str = r#"<Start><Stream name="s" url="wss://a.cdn.example" track="both_tracks"/></Start>
         <Say language="de-DE" voice="--output=x" loop="2">A &amp;<break/>
-          <emphasis>B</emphasis></Say><Say/>
+          <amazon:effect>B</amazon:effect></Say><Say/>
         <Play loop="0">a.mp3</Play><Play digits="1w2"/><Pause length="x"/>
         <Connect action="/done" method="get"><Stream url="/ws" statusCallback="s">
           <Parameter name="a" value="&lt;"/><Parameter name="resumed" value="true"/></Stream></Connect>
@@ -340,6 +357,7 @@ pub(crate) mod tests {
                 "target": get("wss://bot.example/ws"), "name": "", "parameters": { "a": "<" },
                 "tracks": "inbound",
                 "callback": { "url": "https://bot.example/a/s", "method": "POST" },
+                "action": get("https://bot.example/done"),
             } },
             { "redirect": { "target": get("https://bot.example/done"), "fields": {} } },
             { "stop": "s" },

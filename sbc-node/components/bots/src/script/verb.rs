@@ -83,6 +83,9 @@ pub struct Stream {
     pub(crate) parameters: Parameters,
     pub(crate) tracks: Tracks,
     pub(crate) callback: Option<Target>,
+    /// The `action` of a `<Connect>`, for a call that ends in the stream. It also follows as a redirection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) action: Option<Target>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

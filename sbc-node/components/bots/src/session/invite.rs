@@ -6,6 +6,8 @@ use sbc_sip::sip::{self, HeaderName, Message, NameAddr, UriRef};
 
 use crate::protocol::Role;
 
+const FIELD_BYTES_MAX: usize = 128;
+
 pub(crate) fn role(invite: &Message) -> Role {
     if invite.lists(HeaderName::Require, "siprec") { Role::Listener } else { Role::Party }
 }
@@ -67,4 +69,19 @@ fn participants(invite: &Message) -> Option<[String; 2]> {
     let document = roxmltree::Document::parse(metadata).ok()?;
     let mut uris = document.descendants().filter_map(|node| node.attribute("aor"));
     Some([(); 2].map(|()| number(uris.next().and_then(|uri| UriRef::parse(uri).ok()))))
+}
+
+/// The number that has forwarded the call last (RFC 5806 §4.1).
+pub(super) fn forwarded_from(invite: &Message) -> Option<String> {
+    let diversion = invite.first::<NameAddr<'_>>(HeaderName::Diversion).ok()??;
+    as_field(number(diversion.uri().ok()))
+}
+
+pub(super) fn caller_name(invite: &Message) -> Option<String> {
+    as_field(invite.from().ok()?.display_name().into_owned())
+}
+
+/// The text, unless it is empty or too long for the row of a call.
+fn as_field(text: String) -> Option<String> {
+    (1..=FIELD_BYTES_MAX).contains(&text.len()).then_some(text)
 }

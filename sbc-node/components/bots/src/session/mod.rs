@@ -204,8 +204,10 @@ impl Session {
     }
 
     /// The bot has not taken a call that still rings.
-    fn stream_refused(&mut self, _now: Instant, reason: &str) {
-        self.refuse(503, reason);
+    fn stream_refused(&mut self, reason: &str) {
+        if !self.skip_refused_stream(reason) {
+            self.refuse(503, reason);
+        }
     }
 
     /// The stream is over, and its audio has been played.

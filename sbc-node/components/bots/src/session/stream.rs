@@ -69,7 +69,7 @@ impl Session {
             LinkEvent::Opened => self.open(now),
             LinkEvent::Reached => self.send_invite(now),
             LinkEvent::Failed(error) => match self.call {
-                CallState::Ringing(_) => self.stream_refused(now, &error.to_string()),
+                CallState::Ringing(_) => self.stream_refused(&error.to_string()),
                 CallState::Dialling(_) => self.fail_call(NotCalled::Unavailable(error.to_string())),
                 _ => {
                     if self.retries.attempts() == 0 && self.setup.settings.reconnects {
@@ -202,7 +202,7 @@ impl Session {
         self.bot = BotState::Idle;
         if matches!(self.call, CallState::Ringing(_)) {
             count(&self.setup.stats.failed);
-            return self.stream_refused(now, &format!("Bot Closes The WebSocket With Code {code}"));
+            return self.stream_refused(&format!("Bot Closes The WebSocket With Code {code}"));
         }
         self.reporter.current.close_code = Some(code);
         // A handler that returns sends no close frame, and with Twilio that is a hang-up.

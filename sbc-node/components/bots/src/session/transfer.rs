@@ -36,6 +36,8 @@ pub(super) struct Transfers {
     count: u32,
     /// The status of the last transfer, if that has failed.
     pub(super) last_failure: Option<u16>,
+    /// Whether the target of the last transfer has rung.
+    pub(super) has_rung: bool,
     /// For a connection that resumes the stream: the state of the transfer, or a failure that none has heard.
     progress: Option<&'static str>,
     untold_failure: Option<u16>,
@@ -118,6 +120,7 @@ impl Session {
         }
         self.transfers.count += 1;
         self.transfers.last_failure = None;
+        self.transfers.has_rung = false;
         if transfer.briefing.is_none() && !transfer.is_bridge {
             return self.refer(now, &transfer);
         }
@@ -204,6 +207,7 @@ impl Session {
         match (&mut self.transfers.state, status) {
             (State::Cold { rings: rings @ false, .. }, 180..200) => {
                 *rings = true;
+                self.transfers.has_rung = true;
                 // With 183 the core plays the ringback of the caller's trunk.
                 if status == 180 {
                     self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
@@ -256,7 +260,10 @@ impl Session {
             // The join itself ends the briefing, so only the core knows its outcome.
             _ if is_joining => {}
             Stage::Failed(status) => return self.fail_transfer(status),
-            Stage::Ringing if is_news => self.report_progress("ringing"),
+            Stage::Ringing if is_news => {
+                self.transfers.has_rung = true;
+                self.report_progress("ringing");
+            }
             Stage::Talking if is_news => self.report_progress("briefing"),
             Stage::Bridged => {
                 self.voice.music = None;

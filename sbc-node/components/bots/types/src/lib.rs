@@ -66,10 +66,30 @@ impl Tracks {
 
 /// Makes `CA` and 32 digits of the 16 digits of a call's id.
 const SID_PREFIX: &str = "CA0000000000000000";
+/// The same for a [`called_side`].
+const CALLED_SID_PREFIX: &str = "CA000000000000000";
+const ID_DIGITS: usize = 16;
+
+/// The id for the called side of a call that a bot makes to itself. The calling side has the call's id.
+pub fn called_side(call: &str) -> String {
+    format!("1{call}")
+}
+
+fn is_called_side(id: &str) -> bool {
+    id.len() == ID_DIGITS + 1 && id.starts_with('1')
+}
+
+/// The id of a call or of its [`called_side`], from either form of its `callSid`.
+pub fn side_id_of(sid: &str) -> &str {
+    let called = sid.strip_prefix(CALLED_SID_PREFIX).filter(|id| is_called_side(id));
+    let call = sid.strip_prefix(SID_PREFIX).filter(|id| id.len() == ID_DIGITS);
+    called.or(call).unwrap_or(sid)
+}
 
 /// The id of a call in CDRs and in the API, from either form of its `callSid`.
 pub fn call_id_of(sid: &str) -> &str {
-    sid.strip_prefix(SID_PREFIX).filter(|id| id.len() == 16).unwrap_or(sid)
+    let id = side_id_of(sid);
+    if is_called_side(id) { &id[1..] } else { id }
 }
 
 /// The keys of a trunk's `bot`.
@@ -173,7 +193,8 @@ impl BotSettings {
 
     /// The name that the bot has for the call with this id.
     pub fn call_sid(&self, id: &str) -> String {
-        if self.account.is_some() { format!("{SID_PREFIX}{id}") } else { id.to_owned() }
+        let prefix = if is_called_side(id) { CALLED_SID_PREFIX } else { SID_PREFIX };
+        if self.account.is_some() { format!("{prefix}{id}") } else { id.to_owned() }
     }
 }
 

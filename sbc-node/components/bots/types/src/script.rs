@@ -32,7 +32,7 @@ impl Default for ScriptSettings {
         ScriptSettings {
             webhook: None,
             method: HttpMethod::Post,
-            timeout: Duration::from_secs(5),
+            timeout: Duration::from_secs(15),
             status_callback: None,
             hosts: Vec::new(),
         }

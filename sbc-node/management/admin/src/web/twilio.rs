@@ -37,7 +37,8 @@ pub(super) fn routes(context: &Arc<Context>) -> Router {
 }
 
 async fn admit(State(context): State<Arc<Context>>, mut request: Request, next: Next) -> Response {
-    let account = account(&context.running.load().config.bots, request.headers());
+    let account =
+        account(&context.running.load().config.bots, request.headers(), request.uri().path());
     let Some(account) = account else {
         let reason = "the account-sid or the secret is missing or wrong";
         audit::refused(&context, &request, None, reason);
@@ -52,13 +53,15 @@ async fn admit(State(context): State<Arc<Context>>, mut request: Request, next: 
 }
 
 /// It compares digests, so that the time reveals nothing about a secret.
-fn account(bots: &[BotSettings], headers: &HeaderMap) -> Option<Account> {
+fn account(bots: &[BotSettings], headers: &HeaderMap, path: &str) -> Option<Account> {
     let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("Basic") {
         return None;
     }
     let credentials = String::from_utf8(BASE64.decode(encoded.trim().as_bytes()).ok()?).ok()?;
     let (user, password) = credentials.split_once(':')?;
+    // A client with an API key sends that key's SID as its user, and names its account only in the path.
+    let user = if user.starts_with("SK") { path.split('/').nth(3)? } else { user };
     let given = Sha256::digest(password);
     let bot = bots.iter().find(|bot| {
         bot.credentials()
@@ -134,13 +137,16 @@ mod tests {
             ("AC1:one:1", Some("a")),
             ("AC2:two", Some("b")),
             ("AC1:two", None),
+            ("SK7:two", Some("b")),
+            ("SK7:one:1", None),
             ("signs:three", None),
             (":three", None),
             ("AC4:", None),
         ] {
             let value = format!("basic {}", BASE64.encode(credentials.as_bytes()));
             let headers = HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
-            let found = account(&bots, &headers).map(|account| account.trunk);
+            let found = account(&bots, &headers, "/2010-04-01/Accounts/AC2/Calls.json")
+                .map(|account| account.trunk);
             assert_eq!(found.as_deref(), trunk, "{credentials}");
         }
     }

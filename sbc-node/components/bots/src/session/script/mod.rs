@@ -15,7 +15,7 @@ use sbc_sip::sip::{Message, Method};
 use self::streams::Started;
 use super::dialling::Dialling;
 use super::report::milliseconds;
-use super::{CallState, CloseCode, Output, ScriptEvent, ScriptOrder, Session};
+use super::{CallState, CloseCode, Output, ScriptEvent, ScriptOrder, Session, invite};
 use crate::protocol::Role;
 use crate::script::ledger::LIVE_FOR;
 use crate::script::row::{CallRow, Request, Status, StatusCallback, Update};
@@ -133,9 +133,15 @@ impl Session {
         let row = row.filter(|row| (is_dialling || self.is_resumed) && !row.status.is_final());
         let number = |name: &str| self.dialog.parameters.get(name).cloned().unwrap_or_default();
         let callback = self.setup.settings.script.status_callback.clone();
+        let invite = match (&self.call, self.role) {
+            (CallState::Ringing(invite), Role::Party) => Some(&**invite),
+            (_, _) => None,
+        };
         let row = row.unwrap_or_else(|| CallRow {
             from: number("from_number"),
             to: number("to_number"),
+            forwarded_from: invite.and_then(invite::forwarded_from),
+            caller_name: invite.and_then(invite::caller_name),
             is_outgoing: is_dialling,
             created_ms: unix_ms,
             callback: callback
@@ -270,7 +276,7 @@ impl Session {
             }
             CallState::Ending | CallState::Over => script
                 .end
-                .or(script.row.sip_status.map(Status::of_failure))
+                .or(script.row.sip_status.map(|status| Status::of_failure(status, script.rings)))
                 .unwrap_or(Status::Failed),
         }
     }
@@ -281,7 +287,9 @@ impl Session {
             return;
         }
         if status.is_final() {
+            script.row.status = status;
             self.report_last_dial(script);
+            self.report_last_connect(script);
             self.interrupt(script);
             self.close_started(script, CloseCode::Normal);
         }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use media_dsp::Header;
 use media_types::AudioCodec;
 use sbc_bot_types::Parameters;
+use sbc_files::time::Utc;
 
 use super::{Script, Step};
 use crate::protocol::{self, Messages, Names};
@@ -162,6 +163,16 @@ impl Session {
         self.report_stream(script, stream, id.unwrap_or(0), event, error);
     }
 
+    /// The call has ended during a `<Connect>`, so the reply of its `action` has no effect.
+    pub(super) fn report_last_connect(&mut self, script: &Script) {
+        if let (Step::Streaming(_), Some(Verb::Connect(Stream { action: Some(action), .. }))) =
+            (&script.step, script.row.verbs.front())
+            && script.row.answered_ms.is_some()
+        {
+            self.notify(script, action.clone(), Parameters::new());
+        }
+    }
+
     fn report_stream(
         &mut self,
         script: &Script,
@@ -175,6 +186,8 @@ impl Session {
         let name = if stream.name.is_empty() { &sid } else { &stream.name };
         let fields = [("StreamSid", &*sid), ("StreamName", &**name), ("StreamEvent", event)];
         let fields = fields.into_iter().chain(error.map(|error| ("StreamError", error)));
+        let timestamp = Utc(script.unix_ms(self.frame_at)).to_string();
+        let fields = fields.chain([("Timestamp", &*timestamp)]);
         let fields: Parameters = fields.map(|(name, value)| (name.into(), value.into())).collect();
         self.notify(script, target, fields);
     }

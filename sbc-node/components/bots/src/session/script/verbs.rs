@@ -223,7 +223,8 @@ impl Session {
             (Err(fault), Some(fallback)) => {
                 let phrase = self.note_fault(&fault);
                 self.reporter.current.script_fault.get_or_insert(phrase);
-                script.replace_verbs(vec![Verb::redirect(fallback)]);
+                let fields = error_fields(&fault, script.row.verbs.front());
+                script.replace_verbs(vec![Verb::Redirect { target: fallback, fields }]);
             }
             (Err(fault), None) => self.fail_script(script, &fault),
         }
@@ -280,6 +281,28 @@ impl Session {
         self.open_stream(now, StreamPlan { url, parameters });
     }
 
+    /// The stream has failed before the answer. Returns whether the document has its own way to serve the
+    /// caller, and goes on. Verbs that only say goodbye must not keep the call from the group's next trunk.
+    pub(in crate::session) fn skip_refused_stream(&mut self, reason: &str) -> bool {
+        let is_alternative =
+            |verb: &Verb| matches!(verb, Verb::Dial(_) | Verb::Connect(_) | Verb::Redirect { .. });
+        let goes_on = self.script.as_ref().is_some_and(|script| {
+            let verbs = &script.row.verbs;
+            let mut later = verbs.iter().skip(1).take_while(|verb| **verb != Verb::Hangup);
+            matches!(verbs.front(), Some(Verb::Connect(stream)) if stream.action.is_none())
+                && later.any(is_alternative)
+        });
+        if goes_on {
+            self.bot = BotState::Idle;
+            self.reporter.current.script_fault.get_or_insert(Phrase::new(reason));
+            self.with_script(|session, script| {
+                session.report_stream_end(script, None);
+                script.next_verb();
+            });
+        }
+        goes_on
+    }
+
     /// The stream is over. Returns whether the script goes on, and so decides about the call.
     pub(in crate::session) fn script_goes_on(&mut self, end: StreamEnd) -> bool {
         let is_lost = end == StreamEnd::Lost;
@@ -321,7 +344,11 @@ impl Session {
             return script.next_verb();
         };
         let sip_status = if is_taken { 200 } else { self.transfers.last_failure.unwrap_or(500) };
-        let status = if is_taken { Status::Completed } else { Status::of_failure(sip_status) };
+        let status = if is_taken {
+            Status::Completed
+        } else {
+            Status::of_failure(sip_status, self.transfers.has_rung)
+        };
         let mut fields = dial_fields(status);
         fields.insert("DialSipResponseCode".to_owned(), sip_status.to_string());
         script.replace_verbs(vec![Verb::Redirect { target: action.clone(), fields }]);
@@ -336,6 +363,16 @@ impl Session {
             self.notify(script, to.clone(), dial_fields(status));
         }
     }
+}
+
+/// The fields that tell a fallback URL why the document of `failed` could not be used.
+fn error_fields(fault: &Fault, failed: Option<&Verb>) -> Parameters {
+    let mut fields = Parameters::from([("ErrorCode".to_owned(), fault.error_code().to_string())]);
+    if let Some(Verb::Redirect { target, .. }) = failed {
+        // The fallback may be another host, which must not learn the credentials in this URL.
+        fields.insert("ErrorUrl".to_owned(), sbc_base::redact::url(&target.url));
+    }
+    fields
 }
 
 fn dial_fields(status: Status) -> Parameters {

@@ -208,6 +208,46 @@ fn only_reject_and_a_fault_leave_a_call_unanswered() {
 }
 
 #[test]
+fn a_stream_that_fails_before_the_answer_is_skipped_if_the_document_has_an_alternative() {
+    let mut w = with(&format!("{CONNECT}<Redirect>/person</Redirect>"));
+    w.link(LinkEvent::Failed(ConnectError::Unreachable));
+    assert_eq!(w.document("<Hangup/>").target.url, "https://bot.example/person");
+    assert_eq!(w.refusal().0, 503, "no verb has answered, so the next trunk is tried");
+
+    let with_action = CONNECT.replace("<Connect>", "<Connect action='/done'>");
+    for verbs in [with_action, format!("{CONNECT}<Say>Bye</Say><Hangup/><Dial>1</Dial>")] {
+        let mut w = with(&verbs);
+        w.link(LinkEvent::Failed(ConnectError::Unreachable));
+        assert_eq!((w.refusal().0, w.callbacks("CallStatus")), (503, vec!["failed"]));
+    }
+}
+
+#[test]
+fn the_action_of_connect_learns_that_the_caller_has_hung_up() {
+    let mut w = with(&CONNECT.replace("<Connect>", "<Connect action='/done'>")).connected();
+    w.core("BYE", 2, "");
+    let urls = w.script.iter().filter_map(|order| match order {
+        ScriptOrder::Notify(request) => Some(&*request.target.url),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(urls), ["https://bot.example/done", "https://bot.example/end"]);
+    assert_eq!(w.callbacks("CallStatus"), ["completed", "completed"]);
+}
+
+#[test]
+fn a_forwarded_call_names_the_last_number_that_has_forwarded_it() {
+    let diversion = "Diversion: <sip:+4930777@a>;reason=no-answer, <sip:+4930888@a>\r\n";
+    let invite = request("INVITE", (NUMBER, ""), 1, diversion, OFFER);
+    let named = String::from_utf8_lossy(invite.as_bytes()).replace("From: ", "From: \"A B\" ");
+    let mut w = World::invited(scripted(None, None), &parse(named.into()));
+    let fields = w.fetch().expect("a request").fields;
+    assert_eq!([&fields["ForwardedFrom"], &fields["CallerName"]], ["+4930777", "A B"]);
+    let row = CallRow { status: Status::Initiated, ..w.row() };
+    let call: Value = serde_json::from_str(&row.resource(&settings(""), "c0ffee")).unwrap();
+    assert_eq!([&call["forwarded_from"], &call["status"]], ["+4930777", "queued"]);
+}
+
+#[test]
 fn a_clip_that_fails_is_skipped_and_named() {
     let mut w = with(&format!("<Say>a</Say>{CONNECT}"));
     w.clip(Err(Fault::NoSpeech));
@@ -317,6 +357,7 @@ fn a_started_stream_gets_both_tracks_until_it_is_stopped() {
     assert_eq!([track("inbound", 2), track("outbound", 1), track("inbound", 1)], [160, 3_200, 0]);
     assert_eq!(messages.last().unwrap()["event"], "stop");
     assert_eq!(w.callbacks("StreamEvent"), ["stream-started", "stream-stopped"]);
+    assert!(w.callbacks("Timestamp")[0].starts_with("2023-11-14T22:13:20"));
     assert_eq!(w.callbacks("StreamSid")[0], messages[1]["streamSid"].as_str().unwrap());
     assert!(w.sip.is_empty());
 }
@@ -450,7 +491,10 @@ fn an_outgoing_call_asks_for_its_script_at_the_answer_and_reports_each_status() 
     cookies.set(&asked.target.url.parse().unwrap(), "a=1");
     w.event(ScriptEvent::Fetched(Err(Fault::NotXml), cookies.clone()));
     assert_eq!(w.row().cookies, cookies);
-    assert_eq!(w.document("<Pause length='60'/>").target.url, "https://bot.example/spare");
+    let spare = w.document("<Pause length='60'/>");
+    assert_eq!(spare.target.url, "https://bot.example/spare");
+    let error = [&spare.fields["ErrorCode"], &spare.fields["ErrorUrl"]];
+    assert_eq!(error, ["12100", "https://bot.example/out"]);
     w.frames(112);
     w.responds("BYE", 200);
     assert_eq!(w.callbacks("CallStatus"), ["initiated", "ringing", "in-progress", "completed"]);
@@ -482,15 +526,19 @@ fn a_listener_gets_the_first_stream_of_its_webhook_and_has_no_row() {
 
 #[test]
 fn an_outgoing_call_without_an_answer_ends_with_twilios_word() {
-    for (sip_status, status) in [(486, "busy"), (480, "no-answer"), (404, "failed")] {
+    for (sip_status, status) in
+        [(486, "busy"), (480, "no-answer"), (404, "failed"), (408, "failed")]
+    {
         let (mut w, invite) = outgoing(URL);
         w.callee(&invite, sip_status);
         assert_eq!(w.callbacks("CallStatus"), ["initiated", status]);
         assert_eq!(w.callbacks("SipResponseCode"), [sip_status.to_string()]);
     }
-    for (cancels, status) in [(false, "no-answer"), (true, "canceled")] {
+    for (progress, cancels, status) in
+        [(180, false, "no-answer"), (100, false, "failed"), (100, true, "canceled")]
+    {
         let (mut w, invite) = outgoing(&format!("{URL}&Timeout=1"));
-        w.callee(&invite, 100);
+        w.callee(&invite, progress);
         w.frames(48);
         assert!(w.sip.is_empty());
         if cancels {
@@ -499,7 +547,7 @@ fn an_outgoing_call_without_an_answer_ends_with_twilios_word() {
         w.frames(if cancels { 1 } else { 2 });
         w.responds("CANCEL", 200);
         w.callee(&invite, 487);
-        assert_eq!(w.callbacks("CallStatus"), ["initiated", status]);
+        assert_eq!(w.callbacks("CallStatus").last(), Some(&status));
     }
 }
 
