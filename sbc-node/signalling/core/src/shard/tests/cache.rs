@@ -1,13 +1,11 @@
 //! The registration cache through a whole shard: B is the phone, A the core registrar.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::users::{register, settings};
 use super::world::*;
 use crate::contract::{Input, ResolveError};
-use crate::guard::{Guard, GuardConfig};
 use crate::net::{Target, Transport};
 use crate::registrar::{AorState, BindingRecord, ReplicatedBinding, UpstreamMode, UpstreamPolicy};
 use crate::sip::{HeaderName, Message};
@@ -15,7 +13,7 @@ use crate::sip::{HeaderName, Message};
 pub(super) const CONTACT: &str = "Contact: <sip:bob@192.0.2.1:5060;line=7>\nExpires: 60\n";
 pub(super) const CHALLENGE: &str =
     "WWW-Authenticate: Digest realm=\"core\", nonce=\"n1\", qop=\"auth\"\n";
-const CREDENTIALS: &str = "Authorization: Digest username=\"bob\", realm=\"core\", nonce=\"n1\", uri=\"sip:example.com\", response=\"0\"\n";
+pub(super) const CREDENTIALS: &str = "Authorization: Digest username=\"bob\", realm=\"core\", nonce=\"n1\", uri=\"sip:example.com\", response=\"0\"\n";
 
 fn cached(mode: UpstreamMode) -> World {
     cached_with(mode, None)
@@ -84,34 +82,6 @@ fn registered(w: &mut World) -> Message {
     grant(w, &upstream, 3600);
     w.expect(Who::B, "200");
     upstream
-}
-
-#[test]
-fn a_new_nonce_counts_as_a_wrong_password_only_if_the_retry_is_challenged_too() {
-    let mut settings = cache_settings(UpstreamMode::Mirror, None);
-    let guard = Arc::new(Guard::new(GuardConfig::default(), Instant::now()));
-    settings.guard = Some(guard.clone());
-    let mut w = settings.begin();
-    let fresh = CHALLENGE.replace("n1", "n2");
-    let steps = [
-        (Some(&*fresh), false),
-        (None, false),
-        (Some(&*fresh), false),
-        (Some(&*fresh), true),
-        (None, false),
-        (Some(CHALLENGE), true),
-    ];
-    for (cseq, (challenge, counts)) in (1..).zip(steps) {
-        register(&mut w, Who::B, cseq, &format!("{CONTACT}{CREDENTIALS}"));
-        resolve(&mut w);
-        let request = w.expect(Who::A, "REGISTER");
-        match challenge {
-            Some(challenge) => _ = w.answer(Who::A, &request, 401, "core", challenge),
-            None => grant(&mut w, &request, 60),
-        }
-        w.expect(Who::B, if challenge.is_some() { "401" } else { "200" });
-        assert_eq!(guard.wrong_passwords(Who::B.addr().ip()).is_some(), counts, "step {cseq}");
-    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod basic;
 mod blf_documents;
 mod blf_roaming;
 mod cache;
+mod cache_guard;
 mod callbacks;
 mod caller_id;
 mod callers;
