@@ -124,6 +124,10 @@ pub(super) struct Trunk {
     /// `true`: numbers in Request-URI, From, To and Contact towards it get `user=phone`. `false`: they lose it. Default: as
     /// the other side wrote them.
     pub(super) user_phone: Option<bool>,
+    /// The Request-URI towards it names the transport, as in `;transport=tls`, even if its host is `domain`.
+    /// Default: `false`.
+    #[serde(default)]
+    pub(super) transport_param: bool,
     /// `false`: it gets no re-INVITE and no UPDATE, and has no session timer. The SBC absorbs hold and
     /// transfers ([dialects.md](dialects.md#peers-that-take-no-re-invite)). Default: `true`.
     pub(super) reinvite: Option<Spanned<bool>>,

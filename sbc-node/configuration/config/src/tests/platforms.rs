@@ -45,6 +45,7 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
     let whatsapp = &good(&file("whatsapp", account)).routing.trunks[1];
     assert!(!whatsapp.takes_reinvites && whatsapp.dialect.from_user == Some(OwnUser::Account));
     assert!(whatsapp.full_ice && whatsapp.session_timer.mode == SessionTimerMode::Off);
+    assert!(whatsapp.dialect.has_transport_param);
     let mobile = &good(&file("mobile", "peers = \"tls://192.0.2.77\"")).routing.trunks[1];
     // Each band of AMR has two payload formats.
     assert_eq!((mobile.dialect.user_phone, mobile.audio.transcode.len()), (Some(true), 4));

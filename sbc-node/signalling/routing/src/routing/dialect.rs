@@ -18,6 +18,8 @@ pub struct Dialect {
     pub trunk_group: Option<Arc<str>>,
     /// Whether URIs with a number get `user=phone`; `None` leaves them as their writer had them.
     pub user_phone: Option<bool>,
+    /// Whether a Request-URI names its transport even if its host is a domain, and not the peer.
+    pub has_transport_param: bool,
     /// Takes the caller's place in From.
     pub from_user: Option<OwnUser>,
     /// A further header for the caller's number.

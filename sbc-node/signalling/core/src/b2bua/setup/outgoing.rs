@@ -72,7 +72,8 @@ pub(crate) fn outgoing_dialog(
             push_number(&mut text, port);
         }
         called.push_params(&mut text, &numbers.ruri, dialect);
-        if let Some(param) = target.transport.uri_param().filter(|_| by_peer && !sips) {
+        let names_transport = (by_peer || dialect.has_transport_param) && !sips;
+        if names_transport && let Some(param) = target.transport.uri_param() {
             text.push_str(";transport=");
             text.push_str(param);
         }

@@ -477,3 +477,14 @@ fn rfc5630_a_refer_does_not_send_a_sips_call_on_without_tls() {
         assert_eq!(s.w.next(Who::C).is_some(), is_called, "{}", s.w.ladder);
     }
 }
+
+#[test]
+fn a_request_uri_with_a_domain_names_its_transport_only_if_the_trunk_wants_that() {
+    for (is_wanted, params) in [(false, ""), (true, ";transport=tls")] {
+        let mut settings = Settings::new();
+        settings.one.domain = Some("carrier.example".into());
+        settings.one.dialect.has_transport_param = is_wanted;
+        let invite = Scene::new(settings, Transport::Tls).w.a_calls(&sdp(SDP_A));
+        assert_eq!(invite.request_uri_str(), format!("sip:+4930123@carrier.example{params}"));
+    }
+}
