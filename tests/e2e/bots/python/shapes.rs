@@ -13,7 +13,7 @@ use sbc_tests::three::LONG;
 use sbc_tests::{can_make_namespaces, root};
 
 use super::HOST;
-use crate::bots::{take_transfer, wait_echo};
+use crate::bots::wait_echo;
 use crate::codecs::lines::{ANY_CODEC, CALLER_HZ, Call, Lines};
 
 const NODE: &str = "10.2.0.1";
@@ -138,7 +138,12 @@ fn bots_in_the_shapes_of_public_ones_run_with_only_another_base_url() {
             }
             End::Transfer => {
                 phone.handset.press_as_events("#");
-                take_transfer(&mut call);
+                // The bot has the Calls resource, so its `<Dial>` is bridged and the caller gets no re-INVITE.
+                call.callee.invited();
+                call.callee.answer();
+                call.callee.acknowledged();
+                call.wait_both_hear();
+                call.end();
             }
         }
         facts.iter().for_each(|fact| process.wait_output(&format!("{name}: {fact}"), LONG));

@@ -20,6 +20,8 @@ pub enum Fault {
     TooLarge,
     #[error("TwiML Has The Unsupported Verb {0}")]
     Unsupported(String),
+    #[error("TwiML Has The Ignored Attribute {0}")]
+    Ignored(String),
     #[error("TwiML Has A Bad {0}")]
     Bad(&'static str),
     /// With the scheme, the host and the port, for the operator.

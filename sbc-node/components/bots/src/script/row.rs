@@ -123,6 +123,8 @@ pub struct CallRow {
     /// The number that has forwarded an incoming call, and the display name of its caller.
     pub(crate) forwarded_from: Option<String>,
     pub(crate) caller_name: Option<String>,
+    /// The caller has asked for privacy, so a `<Dial>` must not present its number.
+    pub(crate) is_withheld: bool,
     pub(crate) is_outgoing: bool,
     pub(crate) status: Status,
     /// The final response to an outgoing call.
@@ -146,6 +148,8 @@ pub struct CallRow {
     pub(crate) started: Vec<Stream>,
     /// The first verb is a `<Dial>` whose target has answered in a second call of the gateway.
     pub(crate) is_bridged: bool,
+    /// The time of that answer.
+    pub(crate) bridged_ms: Option<u64>,
     /// The id of the last [`Update`] that was carried out.
     pub(crate) update: u64,
 }

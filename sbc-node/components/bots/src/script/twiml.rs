@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::fault::Fault;
 use super::hosts::{Hosts, Scheme};
-use super::verb::{Clip, Dial, Stream, Target, Utterance, Verb};
+use super::verb::{Clip, Dial, Gather, Stream, Target, Utterance, Verb};
 
 /// Twilio's limit.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
@@ -25,6 +25,8 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The meaning of `loop="0"` at Twilio.
 const TIMES_MAX: u32 = 1_000;
 const PAUSE_S_MAX: u32 = 24 * 3_600;
+/// The most digits that one `<Gather>` collects.
+const DIGITS_MAX: u32 = 128;
 const NAME_BYTES_MAX: usize = 64;
 /// The part of a verb's name that its fault quotes.
 const VERB_BYTES_MAX: usize = 32;
@@ -85,8 +87,9 @@ fn refuse_unsupported(verbs: &[Verb]) -> Result<(), Fault> {
             | Verb::Stop(_)
             | Verb::Play { .. }
             | Verb::Keys(_)
-            | Verb::Pause { .. } => {}
+            | Verb::Pause { gather: None, .. } => {}
             Verb::Bot
+            | Verb::Pause { gather: Some(_), .. }
             | Verb::Connect(_)
             | Verb::Dial(_)
             | Verb::Redirect { .. }
@@ -108,6 +111,7 @@ impl Reader<'_> {
         let verb = match name(element) {
             "Connect" | "Start" | "Stop" => return self.with_stream(element),
             "Dial" => return self.dial(element),
+            "Gather" => return self.gather(element),
             "Say" => {
                 let Some(utterance) = utterance(element)? else { return Ok(()) };
                 Verb::Play { clip: Clip::Speech(utterance), times: times(element) }
@@ -119,9 +123,10 @@ impl Reader<'_> {
                     Verb::Play { clip: Clip::File(file), times: times(element) }
                 }
             },
-            "Pause" => {
-                Verb::Pause { seconds: number(element, "length").unwrap_or(1).min(PAUSE_S_MAX) }
-            }
+            "Pause" => Verb::Pause {
+                seconds: number(element, "length").unwrap_or(1).min(PAUSE_S_MAX),
+                gather: None,
+            },
             "Redirect" => {
                 let method = method(element.attribute("method"));
                 Verb::redirect(self.target(&text(element), method, Scheme::Http)?)
@@ -195,6 +200,35 @@ impl Reader<'_> {
         })
     }
 
+    /// Writes the nested verbs, and then the wait for digits.
+    fn gather(&mut self, element: Node<'_, '_>) -> Result<(), Fault> {
+        if element.attribute("input").is_some_and(|input| !input.contains("dtmf")) {
+            self.verbs.push(Verb::Unsupported("Gather For Speech".to_owned()));
+            return Ok(());
+        }
+        let first = self.verbs.len();
+        for prompt in elements(element) {
+            if !matches!(name(prompt), "Say" | "Play" | "Pause") {
+                return Err(Fault::Bad("Gather"));
+            }
+            self.verb(prompt)?;
+        }
+        // Without `action`, the digits go to the URL of this document.
+        let action = element.attribute("action").unwrap_or_default();
+        let digits_max = number(element, "numDigits").filter(|count| *count > 0);
+        let reports_empty = element.attribute("actionOnEmptyResult");
+        let gather = Gather {
+            prompts: self.verbs.len() - first,
+            digits_max: digits_max.unwrap_or(DIGITS_MAX).min(DIGITS_MAX) as usize,
+            finish_key: element.attribute("finishOnKey").unwrap_or("#").trim().chars().next(),
+            action: self.target(action, method(element.attribute("method")), Scheme::Http)?,
+            reports_empty: reports_empty.is_some_and(|it| it.eq_ignore_ascii_case("true")),
+        };
+        let seconds = number(element, "timeout").unwrap_or(5).min(PAUSE_S_MAX);
+        self.verbs.push(Verb::Pause { seconds, gather: Some(gather) });
+        Ok(())
+    }
+
     fn dial(&mut self, element: Node<'_, '_>) -> Result<(), Fault> {
         let action = self.linked(element, ["action", "method"])?;
         // Twilio's default and its range.
@@ -210,7 +244,10 @@ impl Reader<'_> {
             }
             let (to, headers) = party(&text(noun)).ok_or(Fault::Bad("Dial"))?;
             let is_last = index + 1 == nouns.len();
-            let dial = Dial { to, headers, timeout_s, action: action.clone(), is_last };
+            let is_set = |name: &&str| noun.has_attribute(*name) || element.has_attribute(*name);
+            let ignored =
+                ["sendDigits", "url", "timeLimit"].into_iter().find(is_set).map(str::to_owned);
+            let dial = Dial { to, headers, timeout_s, action: action.clone(), is_last, ignored };
             self.verbs.push(Verb::Dial(dial));
         }
         Ok(())
@@ -332,7 +369,7 @@ pub(crate) mod tests {
           <Parameter name="a" value="&lt;"/><Parameter name="resumed" value="true"/></Stream></Connect>
         <Stop><Stream name="s"/></Stop>
         <Dial timeout="1"><Number>+1 (555) 01-0</Number><Sip>sip:a@b.example;lr?X-A=1%202</Sip></Dial>
-        <Gather/><Reject reason="busy"/><Hangup/>"#;
+        <Gather numDigits="2" finishOnKey="*"><Pause/></Gather><Record/><Reject reason="busy"/><Hangup/>"#;
 
     /// A node of another release must read this form.
     #[test]
@@ -363,7 +400,12 @@ pub(crate) mod tests {
             { "stop": "s" },
             dial("+1555010", json!({}), false),
             dial("sip:a@b.example;lr", json!({ "X-A": "1 2" }), true),
-            { "unsupported": "Gather" },
+            { "pause": { "seconds": 1 } },
+            { "pause": { "seconds": 5, "gather": {
+                "prompts": 1, "digits_max": 2, "finish_key": "*", "reports_empty": false,
+                "action": { "url": "https://bot.example/a/b", "method": "POST" },
+            } } },
+            { "unsupported": "Record" },
             { "reject": { "is_busy": true } },
             "hangup",
         ]);
@@ -402,7 +444,10 @@ pub(crate) mod tests {
             (" ".repeat(DOCUMENT_BYTES_MAX), Fault::TooLarge),
             (format!("<Say>{}</Say>", "a".repeat(4_000)).repeat(7), Fault::TooLarge),
             (format!("<Say>{}</Say>", "a".repeat(5_000)), Fault::Bad("Say")),
-            ("<Say>a</Say><Gather/>".to_owned(), unsupported("Gather")),
+            ("<Say>a</Say><Record/>".to_owned(), unsupported("Record")),
+            ("<Gather input='speech'/>".to_owned(), unsupported("Gather For Speech")),
+            ("<Gather><Gather/></Gather>".to_owned(), Fault::Bad("Gather")),
+            ("<Gather action='//other.example'/>".to_owned(), elsewhere()),
             (
                 "<Connect><ConversationRelay/></Connect>".to_owned(),
                 unsupported("ConversationRelay"),

@@ -31,8 +31,12 @@ pub enum Verb {
         times: u32,
     },
     Keys(String),
+    /// `<Pause>`, or the wait for digits that ends a `<Gather>`. They share a stored form so that a node of
+    /// an earlier release can take over the call: it plays the prompts, and goes on as if no key was pressed.
     Pause {
         seconds: u32,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        gather: Option<Gather>,
     },
     Dial(Dial),
     /// Asks for the next document. The fields are sent beside those of the call.
@@ -89,6 +93,17 @@ pub struct Stream {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gather {
+    /// The number of verbs before this one that are nested in the `<Gather>`. A digit interrupts them.
+    pub(crate) prompts: usize,
+    pub(crate) digits_max: usize,
+    pub(crate) finish_key: Option<char>,
+    pub(crate) action: Target,
+    /// `actionOnEmptyResult`.
+    pub(crate) reports_empty: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dial {
     pub(crate) to: String,
     pub(crate) headers: Parameters,
@@ -96,4 +111,7 @@ pub struct Dial {
     pub(crate) action: Option<Target>,
     /// Whether no further number of the same `<Dial>` follows.
     pub(crate) is_last: bool,
+    /// An attribute that would change the call at Twilio, and has no effect here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ignored: Option<String>,
 }

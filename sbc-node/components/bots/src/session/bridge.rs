@@ -1,5 +1,5 @@
-//! A `<Dial>` beside a stream of `<Start>`. A transfer would take the call from the gateway and so from that
-//! stream. The target therefore gets a second session, like a briefing, and the two pass their audio to each
+//! A `<Dial>` whose script goes on. A transfer would take the call from the gateway, and so from its script
+//! and its streams. The target therefore gets a second session, like a briefing, and the two pass their audio to each
 //! other in their notes.
 
 use std::time::Duration;

@@ -18,7 +18,7 @@ use sbc_bot_types::{NotCalled, OutgoingCall};
 
 use super::bridge::Bridge;
 use super::dialling::Dialling;
-use super::dialog::Dialog;
+use super::dialog::{Caller, Dialog};
 use super::offer::Media;
 use super::stream::StreamPlan;
 use super::{BotState, CallState, Output, Session, Setup};
@@ -55,7 +55,7 @@ pub struct Brief {
     /// The id of the call that has this dialog now, and the name that the bot has for it.
     pub(crate) call: String,
     pub(super) call_sid: String,
-    pub(super) from: String,
+    pub(super) from: Caller,
     pub(super) transfer: Transfer,
 }
 
@@ -201,17 +201,18 @@ impl Session {
         brief: &Brief,
     ) -> Result<Session, NotCalled> {
         let Transfer { to, headers, timeout, briefing, .. } = &brief.transfer;
+        let Caller { number, name } = &brief.from;
         let mut parameters = briefing.clone().unwrap_or_default();
         parameters.insert("briefing_for".to_owned(), brief.call_sid.clone());
         let mut call = OutgoingCall {
             to: to[..to.floor_char_boundary(64)].to_owned(),
-            caller: brief.from[..brief.from.floor_char_boundary(64)].to_owned(),
+            caller: number[..number.floor_char_boundary(64)].to_owned(),
             headers: headers.clone(),
             parameters,
             ..OutgoingCall::default()
         };
         let mut dialog = Dialog::outgoing(new, &call, &setup.settings, setup.seed)?;
-        dialog.brief(&new.id, to, &brief.errand);
+        dialog.brief(&new.id, to, name, &brief.errand);
         call.headers.insert("Target-Dialog".to_owned(), brief.dialog.clone());
         let state = CallState::Dialling(Dialling::Connecting(call.headers));
         let media = Media::first(&setup);

@@ -145,6 +145,9 @@ impl Session {
             }
             while let Some(event) = hearing.next_dtmf() {
                 self.out.extend(self.bridge.as_ref().and_then(|bridge| bridge.dtmf(event)));
+                if let Some(script) = &mut self.script {
+                    script.hear_key(event);
+                }
                 if let Some(briefing) = &mut self.briefing {
                     briefing.hear_key(event);
                 }

@@ -27,6 +27,21 @@ const FIRST_SEQ: u32 = 1;
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
 pub(super) const REPEAT_FOR: Duration = Duration::from_secs(32);
 
+/// The party that the second call of a transfer presents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Caller {
+    pub(super) number: String,
+    /// The display name in its form for From, or empty.
+    pub(super) name: String,
+}
+
+impl Caller {
+    /// RFC 3323 §4.1.1.3.
+    pub(super) fn anonymous() -> Caller {
+        Caller { number: "anonymous".to_owned(), name: "\"Anonymous\"".to_owned() }
+    }
+}
+
 pub(super) struct Dialog {
     pub(super) parameters: Parameters,
     /// Set for a briefing. The Contact holds it too.
@@ -101,7 +116,10 @@ impl Dialog {
     }
 
     /// Makes an outgoing call the briefing of a [target](is_target).
-    pub(super) fn brief(&mut self, call: &str, to: &str, errand: &Errand) {
+    pub(super) fn brief(&mut self, call: &str, to: &str, name: &str, errand: &Errand) {
+        if !name.is_empty() {
+            self.local = format!("{name} {}", self.local);
+        }
         self.target = self.uri_of(to);
         self.remote = format!("<{}>", self.target);
         self.contact = contact(self.peer, call, &self.parameters, Some(errand));
@@ -117,6 +135,13 @@ impl Dialog {
     pub(super) fn own_number(&self) -> Option<String> {
         let uri = NameAddr::from_value(&self.local).ok()?.uri().ok()?;
         Some(uri.user_decoded().into_owned()).filter(|number| !number.is_empty())
+    }
+
+    /// The party that the bot talks with; `None` if its URI has no user.
+    pub(super) fn other_party(&self) -> Option<Caller> {
+        let party = NameAddr::from_value(&self.remote).ok()?;
+        let number = party.uri().ok()?.user_decoded().into_owned();
+        (!number.is_empty()).then(|| Caller { number, name: party.display_raw.to_owned() })
     }
 
     /// This dialog as the value of Target-Dialog (RFC 4538 §7).

@@ -81,6 +81,14 @@ pub(super) fn caller_name(invite: &Message) -> Option<String> {
     as_field(invite.from().ok()?.display_name().into_owned())
 }
 
+/// Whether the caller withholds its identity (RFC 3323 §4.2, RFC 3325 §9.3).
+pub(super) fn is_withheld(invite: &Message) -> bool {
+    let mut values = invite.lines(HeaderName::Privacy).flat_map(|line| line.split([';', ',']));
+    values.any(|value| {
+        ["id", "user", "header"].iter().any(|it| value.trim().eq_ignore_ascii_case(it))
+    })
+}
+
 /// The text, unless it is empty or too long for the row of a call.
 fn as_field(text: String) -> Option<String> {
     (1..=FIELD_BYTES_MAX).contains(&text.len()).then_some(text)

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::bridge::Bridge;
 use super::briefing::{Brief, Errand, Note, Stage, Word};
-use super::dialog::{is_context, is_target};
+use super::dialog::{Caller, is_context, is_target};
 use super::music::{self, Music};
 use super::{BotState, CallState, Output, Session};
 use crate::protocol::{Mistake, Transfer};
@@ -38,6 +38,8 @@ pub(super) struct Transfers {
     pub(super) last_failure: Option<u16>,
     /// Whether the target of the last transfer has rung.
     pub(super) has_rung: bool,
+    /// The party that a bridged `<Dial>` presents. Without one it presents the bot, as a briefing does.
+    pub(super) caller: Option<Caller>,
     /// For a connection that resumes the stream: the state of the transfer, or a failure that none has heard.
     progress: Option<&'static str>,
     untold_failure: Option<u16>,
@@ -130,12 +132,20 @@ impl Session {
         if is_bridge {
             self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
         }
+        let from = match &self.transfers.caller {
+            Some(caller) if is_bridge => caller.clone(),
+            Some(_) | None => {
+                let own = self.dialog.own_number();
+                let number = own.unwrap_or_else(|| self.setup.settings.trunk.to_string());
+                Caller { number, name: String::new() }
+            }
+        };
         self.out.push_back(Output::Brief(Box::new(Brief {
             errand: Errand { caller: self.dialog.remote_tag.clone(), number, is_bridge },
             dialog: self.dialog.as_target(),
             call: self.moved_to.as_ref().unwrap_or(&self.setup.call).clone(),
             call_sid: self.setup.settings.call_sid(&self.setup.call),
-            from: self.dialog.own_number().unwrap_or_else(|| self.setup.settings.trunk.to_string()),
+            from,
             transfer,
         })));
     }

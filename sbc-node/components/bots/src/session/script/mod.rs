@@ -1,9 +1,12 @@
 //! The script of a call with a webhook or with the Calls resource. This file keeps its status and its row,
-//! `verbs.rs` runs it, and `streams.rs` has the streams of `<Start>` and the callbacks of all streams.
+//! `verbs.rs` runs it with `dial.rs` and `gather.rs`, and `streams.rs` has the streams of `<Start>` and the
+//! callbacks of all streams.
 //!
 //! The script follows the session: after each input it looks at the states of the call and of the bot. A verb
 //! stays first in the row until it is done, so the next node begins with that verb.
 
+mod dial;
+mod gather;
 mod streams;
 mod verbs;
 
@@ -39,6 +42,11 @@ enum Step {
     Pausing {
         until: Instant,
     },
+    /// The prompts of a `<Gather>` are over, and the next digit must come by `until`.
+    Gathering {
+        until: Instant,
+        digits: String,
+    },
     /// The stream of `<Start>` opens, so that it gets the next verb's audio from its beginning.
     Starting {
         until: Instant,
@@ -70,6 +78,8 @@ pub(super) struct Script {
     end: Option<Status>,
     documents: verbs::Documents,
     started: Vec<Started>,
+    /// The DTMF digits of the current input.
+    keys: Vec<char>,
 }
 
 impl Script {
@@ -83,16 +93,21 @@ impl Script {
         Some(Duration::from_millis(self.unix_ms(now).saturating_sub(self.row.answered_ms?)))
     }
 
+    fn forget_bridge(&mut self) {
+        self.row.is_bridged = false;
+        self.row.bridged_ms = None;
+    }
+
     fn replace_verbs(&mut self, verbs: Vec<Verb>) {
         self.row.verbs = verbs.into();
-        self.row.is_bridged = false;
+        self.forget_bridge();
         self.step = Step::Next;
         self.has_changed = true;
     }
 
     fn next_verb(&mut self) {
         self.row.verbs.pop_front();
-        self.row.is_bridged = false;
+        self.forget_bridge();
         self.step = Step::Next;
         self.has_changed = true;
     }
@@ -142,6 +157,7 @@ impl Session {
             to: number("to_number"),
             forwarded_from: invite.and_then(invite::forwarded_from),
             caller_name: invite.and_then(invite::caller_name),
+            is_withheld: invite.is_some_and(invite::is_withheld),
             is_outgoing: is_dialling,
             created_ms: unix_ms,
             callback: callback
@@ -160,6 +176,7 @@ impl Session {
             end: None,
             documents: verbs::Documents::default(),
             started: Vec::new(),
+            keys: Vec::new(),
         }));
     }
 
@@ -288,7 +305,7 @@ impl Session {
         }
         if status.is_final() {
             script.row.status = status;
-            self.report_last_dial(script);
+            self.report_last_dial(now, script);
             self.report_last_connect(script);
             self.interrupt(script);
             self.close_started(script, CloseCode::Normal);
@@ -383,6 +400,9 @@ impl Session {
     }
 
     fn replace_script(&mut self, now: Instant, script: &mut Script, verbs: Vec<Verb>) {
+        if verbs == [Verb::Hangup] {
+            self.report_last_dial(now, script);
+        }
         self.interrupt(script);
         self.stop_bot();
         self.playout.discard();

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use sbc_bot_types::{Parameters, Phrase};
 
 use super::{Script, Step};
-use crate::protocol::{Role, Transfer};
+use crate::protocol::Role;
 use crate::script::fault::Fault;
 use crate::script::row::Status;
-use crate::script::verb::{Dial, Target, Verb};
+use crate::script::verb::{Target, Verb};
 use crate::session::placeholders::Place;
 use crate::session::stream::{StreamEnd, StreamPlan};
 use crate::session::{BotState, CallState, ScriptOrder, Session, voice};
@@ -32,6 +32,7 @@ pub(super) struct Documents {
 impl Session {
     /// Each turn but the last takes a verb or leaves [`Step::Next`], so a document bounds them.
     pub(super) fn run_verbs(&mut self, now: Instant, script: &mut Script) {
+        self.follow_gather(now, script);
         self.follow_verb(now, script);
         while matches!(script.step, Step::Next) && self.may_begin_verb(now, script) {
             self.begin_verb(now, script);
@@ -53,18 +54,19 @@ impl Session {
                 self.report_stream_start(script);
             }
             &mut Step::Transferring { is_taken } if !self.is_transferring() => {
-                self.end_dial(script, is_taken);
+                self.end_dial(now, script, is_taken);
             }
             Step::Transferring { is_taken: false } | Step::Rejoining { .. }
                 if self.bridge.is_some() =>
             {
                 script.step = Step::Transferring { is_taken: true };
                 script.row.is_bridged = true;
+                script.row.bridged_ms = script.row.bridged_ms.or(Some(script.unix_ms(now)));
                 script.has_changed = true;
             }
             Step::Rejoining { until } if *until <= now => {
                 script.step = Step::Next;
-                script.row.is_bridged = false;
+                script.forget_bridge();
             }
             Step::Dialling
             | Step::Next
@@ -72,6 +74,7 @@ impl Session {
             | Step::Loading
             | Step::Playing { .. }
             | Step::Pausing { .. }
+            | Step::Gathering { .. }
             | Step::Starting { .. }
             | Step::Streaming(_)
             | Step::Transferring { .. }
@@ -86,7 +89,8 @@ impl Session {
         if awaits_verdict || self.is_transferring() {
             return false;
         }
-        let needs_caller = matches!(script.row.verbs.front(), Some(Verb::Dial(_) | Verb::Keys(_)));
+        let needs_caller = matches!(script.row.verbs.front(), Some(Verb::Dial(_) | Verb::Keys(_)))
+            || script.is_in_gather();
         if needs_caller {
             self.accept(now);
         }
@@ -129,8 +133,12 @@ impl Session {
                 }
                 None => self.skip_verb(script, &Fault::Bad("Digit")),
             },
-            Verb::Pause { seconds } => {
-                script.step = Step::Pausing { until: now + Duration::from_secs(seconds.into()) };
+            Verb::Pause { seconds, gather } => {
+                let until = now + Duration::from_secs(seconds.into());
+                script.step = match gather {
+                    Some(_) => Step::Gathering { until, digits: String::new() },
+                    None => Step::Pausing { until },
+                };
             }
             Verb::Dial(dial) => self.begin_dial(now, script, dial),
             Verb::Redirect { target, fields } => self.fetch_document(now, script, target, fields),
@@ -165,14 +173,19 @@ impl Session {
         Phrase::new(&fault.to_string())
     }
 
-    pub(super) fn skip_verb(&mut self, script: &mut Script, fault: &Fault) {
+    /// Logs a fault that the script survives, and keeps the first one for the CDR.
+    pub(super) fn note_minor_fault(&mut self, fault: &Fault) {
         let phrase = self.note_fault(fault);
         self.reporter.current.script_fault.get_or_insert(phrase);
+    }
+
+    pub(super) fn skip_verb(&mut self, script: &mut Script, fault: &Fault) {
+        self.note_minor_fault(fault);
         script.next_verb();
     }
 
     /// Fails the target, or loses the bot of an answered call.
-    fn fail_script(&mut self, script: &mut Script, fault: &Fault) {
+    pub(super) fn fail_script(&mut self, script: &mut Script, fault: &Fault) {
         let phrase = self.note_fault(fault);
         self.reporter.current.script_fault = Some(phrase);
         script.step = Step::Over;
@@ -221,8 +234,7 @@ impl Session {
         match (verbs, script.row.fallback.take()) {
             (Ok(verbs), _) => script.replace_verbs(verbs),
             (Err(fault), Some(fallback)) => {
-                let phrase = self.note_fault(&fault);
-                self.reporter.current.script_fault.get_or_insert(phrase);
+                self.note_minor_fault(&fault);
                 let fields = error_fields(&fault, script.row.verbs.front());
                 script.replace_verbs(vec![Verb::Redirect { target: fallback, fields }]);
             }
@@ -319,50 +331,6 @@ impl Session {
         });
         was_streaming && goes_on
     }
-
-    fn begin_dial(&mut self, now: Instant, script: &mut Script, dial: Dial) {
-        let Dial { to, headers, timeout_s, .. } = dial;
-        let timeout = Some(Duration::from_secs(timeout_s.into()));
-        let is_bridge = !script.started.is_empty();
-        let Ok(transfer) = Transfer { to, headers, timeout, briefing: None, is_bridge }.checked()
-        else {
-            return self.fail_script(script, &Fault::Bad("Dial"));
-        };
-        script.step = Step::Transferring { is_taken: false };
-        self.transfer(now, transfer);
-    }
-
-    /// The target has not answered, or a bridged one has hung up.
-    fn end_dial(&mut self, script: &mut Script, is_taken: bool) {
-        // The other numbers of a `<Dial>` are not tried after an answer.
-        while is_taken && matches!(script.row.verbs.front(), Some(Verb::Dial(it)) if !it.is_last) {
-            script.next_verb();
-        }
-        let Some(Verb::Dial(Dial { action: Some(action), is_last: true, .. })) =
-            script.row.verbs.front()
-        else {
-            return script.next_verb();
-        };
-        let sip_status = if is_taken { 200 } else { self.transfers.last_failure.unwrap_or(500) };
-        let status = if is_taken {
-            Status::Completed
-        } else {
-            Status::of_failure(sip_status, self.transfers.has_rung)
-        };
-        let mut fields = dial_fields(status);
-        fields.insert("DialSipResponseCode".to_owned(), sip_status.to_string());
-        script.replace_verbs(vec![Verb::Redirect { target: action.clone(), fields }]);
-    }
-
-    /// The call has left the bot during a `<Dial>`, so the reply of its `action` has no effect.
-    pub(super) fn report_last_dial(&mut self, script: &Script) {
-        if let (Step::Transferring { is_taken }, Some(Verb::Dial(Dial { action: Some(to), .. }))) =
-            (&script.step, script.row.verbs.front())
-        {
-            let status = if *is_taken { Status::Completed } else { Status::Canceled };
-            self.notify(script, to.clone(), dial_fields(status));
-        }
-    }
 }
 
 /// The fields that tell a fallback URL why the document of `failed` could not be used.
@@ -373,11 +341,4 @@ fn error_fields(fault: &Fault, failed: Option<&Verb>) -> Parameters {
         fields.insert("ErrorUrl".to_owned(), sbc_base::redact::url(&target.url));
     }
     fields
-}
-
-fn dial_fields(status: Status) -> Parameters {
-    let is_bridged = status == Status::Completed;
-    let fields =
-        [("DialCallStatus", status.as_str().to_owned()), ("DialBridged", is_bridged.to_string())];
-    fields.map(|(name, value)| (name.to_owned(), value)).into()
 }

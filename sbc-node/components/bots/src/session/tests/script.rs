@@ -10,6 +10,9 @@ use crate::script::forms::tests::{created, update};
 use crate::script::row::{CallRow, Request, Status};
 use crate::script::twiml::tests::response;
 
+mod dial;
+mod gather;
+
 const CONNECT: &str =
     "<Connect><Stream url='/ws'><Parameter name='to_number' value='own'/></Stream></Connect>";
 const START: &str = "<Start><Stream name='s' url='/text' track='both_tracks'/></Start>";
@@ -22,6 +25,12 @@ fn scripted(row: Option<CallRow>, on_loss: Option<&str>) -> Setup {
     settings.script.webhook = Some("https://bot.example/twiml".to_owned());
     settings.script.status_callback = Some("https://bot.example/end".to_owned());
     Setup { script: Some((row, 1_700_000_000_000)), ..setup_of(settings) }
+}
+
+fn without_callback() -> Setup {
+    let mut setup = scripted(None, None);
+    setup.settings.script.status_callback = None;
+    setup
 }
 
 fn incoming(setup: Setup) -> World {
@@ -189,7 +198,7 @@ fn only_reject_and_a_fault_leave_a_call_unanswered() {
     for (verbs, refusal, status) in [
         ("<Reject reason='busy'/>", (486, "Busy Here"), "busy"),
         ("<Reject/>", (603, "Decline"), "no-answer"),
-        ("<Say>a</Say><Gather/>", (503, "TwiML Has The Unsupported Verb Gather"), "failed"),
+        ("<Say>a</Say><Record/>", (503, "TwiML Has The Unsupported Verb Record"), "failed"),
         ("<", (503, "TwiML Is Not XML"), "failed"),
     ] {
         let mut w = with(verbs);
@@ -288,7 +297,7 @@ fn a_loop_fails_unless_an_answered_caller_spends_time_in_it() {
 fn a_fault_or_a_lost_stream_of_an_answered_call_leads_to_on_loss() {
     for end in [LinkEvent::HungUp, LinkEvent::Lost(Loss::Silent)] {
         let mut w = incoming(scripted(None, Some("100")));
-        w.document(&format!("{CONNECT}<Gather/>"));
+        w.document(&format!("{CONNECT}<Record/>"));
         let mut w = w.connected();
         w.link(end.clone());
         w.frames(3);
@@ -299,32 +308,11 @@ fn a_fault_or_a_lost_stream_of_an_answered_call_leads_to_on_loss() {
 }
 
 #[test]
-fn a_dial_tries_its_numbers_in_turn_and_tells_its_action() {
-    let dial =
-        "<Dial action='/after' timeout='5'><Number>1</Number><Number>2</Number></Dial><Hangup/>";
-    let mut w = with(dial);
-    w.acknowledged();
-    assert!(w.refers_to(202).starts_with("<sip:1@"));
-    w.frames(251);
-    assert!(w.refers_to(202).ends_with(";method=CANCEL>"));
-    w.core("NOTIFY", 2, "SIP/2.0 487 X\r\n");
-    assert!(w.refers_to(202).starts_with("<sip:2@"));
-    w.core("NOTIFY", 3, "SIP/2.0 486 X\r\n");
-    let asked = w.document("<Dial action='/last'>3</Dial>");
-    assert_eq!(asked.target.url, "https://bot.example/after");
-    assert_eq!(asked.fields["DialCallStatus"], "busy");
-    assert!(w.refers_to(202).starts_with("<sip:3@"));
-    w.sip.clear();
-    w.notified(200);
-    w.core("BYE", 4, "");
-    assert_eq!(w.callbacks("DialCallStatus"), ["completed"]);
-}
-
-#[test]
 fn a_dial_reaches_a_uri_with_its_port_its_parameters_and_its_headers() {
     let uri = format!("sip:{}@b.example:5080;transport=tcp", "a".repeat(200));
     for start in ["", START] {
-        let mut w = with(&format!("{start}<Dial><Sip>{uri}?X-From=+1</Sip></Dial>"));
+        let mut w = incoming(without_callback());
+        w.document(&format!("{start}<Dial><Sip>{uri}?X-From=+1</Sip></Dial>"));
         w.acknowledged();
         w.event(ScriptEvent::Link(1, LinkEvent::Opened));
         if let Some(brief) = w.briefs.pop() {
@@ -442,7 +430,9 @@ fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_go
 
 #[test]
 fn an_update_stops_the_stream_and_its_audio_once() {
-    let mut w = with(CONNECT).connected();
+    let mut w = incoming(without_callback());
+    w.document(CONNECT);
+    let mut w = w.connected();
     w.says(&[1; 80_000]);
     let dial = "Twiml=<Response><Dial>100</Dial></Response>";
     w.update(7, dial);

@@ -257,6 +257,8 @@ pub(crate) struct Setup {
     pub(crate) referred: Option<Referred>,
     /// A bot calls for the owner of another call (`setup/briefing.rs`).
     pub(crate) is_briefing: bool,
+    /// The number of that bot for Diversion, if the call presents the bot's caller.
+    pub(crate) dialling_bot: Option<Box<super::Diverted>>,
     /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
     pub(crate) stay: Option<Box<QueueStay>>,
     /// The number of times that the unanswered call was written to the replicated state.
@@ -395,6 +397,7 @@ impl Setup {
             replaced: None,
             referred: None,
             is_briefing: false,
+            dialling_bot: None,
             stay: None,
             early_writes: 0,
             credit: None,

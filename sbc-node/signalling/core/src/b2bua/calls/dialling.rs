@@ -56,11 +56,16 @@ impl CallTable {
         let dialog = cx.env.dialogs.find(named.to_tag)?;
         let found = self.with(cx, dialog.call, |call, cx| {
             call.phase.up()?;
-            call.bridge().referrer(cx, dialog.side)
+            let bridge = call.bridge();
+            Some((bridge.referrer(cx, dialog.side)?, bridge.diverting(cx, dialog.side)))
         });
-        let (owner, way) = found.flatten()?;
+        let ((owner, way), transferor) = found.flatten()?;
+        // The gateway marks the call of a `<Dial>` in its Contact.
+        let contact = invite.contact().ok().flatten().and_then(|contact| contact.uri().ok());
+        let is_dial = contact.is_some_and(|uri| uri.params().get("bridge").is_some());
+        let transferor = if is_dial { transferor } else { None };
         let refuses = owner.trunk.config.transfers == Transfers::Refuse;
-        let briefing = Box::new(Briefing { of: dialog.call.id, owner });
+        let briefing = Box::new(Briefing { of: dialog.call.id, owner, transferor });
         (way == Initiation::BotTransfer && !refuses).then_some(briefing)
     }
 

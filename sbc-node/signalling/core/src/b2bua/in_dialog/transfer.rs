@@ -254,7 +254,7 @@ impl Bridge<'_> {
 
     /// The number of the transferor on `side`. Many carriers accept the transferee's number only with
     /// one of their customer's in Diversion (RFC 5806).
-    fn diverting(&self, cx: &Cx<'_>, side: Side) -> Option<Diverted> {
+    pub(crate) fn diverting(&self, cx: &Cx<'_>, side: Side) -> Option<Diverted> {
         if self.view().is_private(side) {
             return None;
         }

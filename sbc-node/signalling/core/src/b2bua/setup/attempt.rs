@@ -248,7 +248,10 @@ impl Dialer<'_> {
             min_se: leg.dialog.min_se(),
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
-            transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
+            transferor: match &setup.referred {
+                Some(referred) => referred.diverting(hop),
+                None => setup.dialling_bot.as_deref().filter(|_| !hop.trunk.config.users),
+            },
             context: setup.stay.as_deref().map_or(&[][..], QueueStay::context),
             attestation: setup.attestation,
             vector: self.account.facts.billing().vector.as_deref(),

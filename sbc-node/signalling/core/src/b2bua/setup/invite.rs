@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
-    Owner, Peer, QueueStay, Redirections, Setup,
+    CallKey, ConnectedIdentity, Diverted, Facts, FinalRefusal, FraudEntry, Initiation, Leg,
+    Negotiation, Owner, Peer, QueueStay, Redirections, Setup,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -52,6 +52,8 @@ pub(crate) struct Briefing {
     pub(crate) of: CallId,
     /// The bot, as the transferor in that call.
     pub(crate) owner: Owner,
+    /// The number of the bot, if the call presents the bot's caller, as that of a `<Dial>` does.
+    pub(crate) transferor: Option<Diverted>,
 }
 
 /// The data that an accepted INVITE needs to become a call.
@@ -413,6 +415,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
             setup.search.redirections =
                 Redirections::referred(Initiation::BotTransfer, target, briefing.owner, None);
             setup.is_briefing = true;
+            setup.dialling_bot = briefing.transferor.map(Box::new);
         }
         CallService::Confirm => {}
         CallService::Announce(why) => {

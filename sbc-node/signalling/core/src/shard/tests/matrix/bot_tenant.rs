@@ -80,3 +80,27 @@ fn a_bot_transfers_within_its_own_tenant_whoever_has_called_it() {
         assert_eq!(ringing(&s), wanted, "{to}\n{}", s.ladder());
     }
 }
+
+#[test]
+fn the_call_of_a_dial_names_the_bot_in_diversion_and_a_briefing_does_not() {
+    for (mark, has_diversion) in [(";bridge=1", true), ("", false)] {
+        let mut s = with_bot_of(None);
+        s.c.dials(A100, BOT);
+        s.settle();
+        s.bot_answers();
+        let (first, branch) = (s.bot_invite(), s.c.h.w.branch());
+        s.gateway_says(&format!(
+            "INVITE sip:{NUMBER}@192.0.2.9 SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\n\
+             Max-Forwards: 70\nFrom: <sip:+4940100@192.0.2.2>;tag=dial\nTo: <sip:{NUMBER}@192.0.2.9>\n\
+             Call-ID: {branch}\nCSeq: 1 INVITE\nContact: <sip:bot@192.0.2.2{mark}>\n\
+             Target-Dialog: {};local-tag={};remote-tag=bot\n{}",
+            first.call_id().unwrap(),
+            first.from_tag(),
+            sdp(SDP_B)
+        ));
+        s.settle();
+        let invite = s.at_carrier().unwrap_or_else(|| panic!("{}", s.ladder()));
+        let diversion = invite.header(HeaderName::Diversion);
+        assert_eq!(diversion.is_some_and(|it| it.contains(BOT)), has_diversion, "{}", s.ladder());
+    }
+}

@@ -284,7 +284,7 @@ impl Stage {
     }
 
     /// The request for the target that the carrier has got.
-    fn at_carrier(&self) -> Option<Message> {
+    pub(super) fn at_carrier(&self) -> Option<Message> {
         let is_for_target = |it: &Message| {
             (is_new(it) && it.request_uri_str().contains(self.to))
                 || it.header(HeaderName::ReferTo).is_some_and(|to| to.contains(self.to))
