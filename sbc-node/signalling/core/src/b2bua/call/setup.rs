@@ -419,6 +419,11 @@ impl Setup {
         self.referred.as_ref().is_some_and(|referred| referred.dials.is_some())
     }
 
+    /// Whether another party sends its caller to the target, by REFER or by a bot's `<Dial>`.
+    pub(crate) fn is_transfer(&self) -> bool {
+        self.referred.is_some() || self.dialling_bot.is_some()
+    }
+
     pub(crate) fn trying(&self) -> Option<&Trying> {
         let Stage::Trying(trying) = &self.stage else { return None };
         Some(trying)

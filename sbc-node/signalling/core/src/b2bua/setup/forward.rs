@@ -148,7 +148,7 @@ impl Dialer<'_> {
     fn is_from_target(&self, cx: &Cx<'_>, called: &CalledUser, to: &str) -> bool {
         let target = target_uri(&called.user, to);
         let redirections = &self.setup.search.redirections;
-        let is_transfer = self.setup.referred.is_some() && redirections.diverted.is_empty();
+        let is_transfer = self.setup.is_transfer() && redirections.diverted.is_empty();
         let sender = redirections.forwarder.as_ref().and_then(|by| by.user.as_ref());
         if is_transfer && sender.is_some_and(|by| loops::is_user(cx, by, &called.user, &target)) {
             return true;

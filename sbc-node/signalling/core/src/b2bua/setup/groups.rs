@@ -133,7 +133,7 @@ impl Dialer<'_> {
     fn is_parked_in(&self, cx: &Cx<'_>, slot: &UserId) -> bool {
         let redirections = &self.setup.search.redirections;
         let reserves = matches!(self.setup.stay.as_deref(), Some(QueueStay::Reserves));
-        if (self.setup.referred.is_none() && !reserves) || redirections.followed > 0 {
+        if (!self.setup.is_transfer() && !reserves) || redirections.followed > 0 {
             return false;
         }
         let parker = redirections.forwarder.as_ref();

@@ -1,10 +1,11 @@
 //! A bot that belongs to a tenant calls and transfers like a phone of that tenant.
 
 use super::super::basic::{SDP_B, sdp};
+use super::super::centre::address;
 use super::super::hoster::*;
 use super::super::world::*;
 use super::Scenario;
-use super::stage::{BOT, NUMBER, Stage, settings};
+use super::stage::{BOT, NUMBER, SLOT, Stage, settings};
 use crate::routing::{RouteMatch, RouteTarget};
 use crate::sip::HeaderName;
 
@@ -81,26 +82,41 @@ fn a_bot_transfers_within_its_own_tenant_whoever_has_called_it() {
     }
 }
 
+/// The bot answers a phone, and calls `to` for it. `mark` ends the gateway's Contact.
+fn bot_calls_for_caller(s: &mut Stage, to: &str, mark: &str) {
+    s.c.dials(A100, BOT);
+    s.settle();
+    s.bot_answers();
+    let (first, branch) = (s.bot_invite(), s.c.h.w.branch());
+    s.gateway_says(&format!(
+        "INVITE sip:{to}@192.0.2.9 SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\n\
+         Max-Forwards: 70\nFrom: <sip:+4940100@192.0.2.2>;tag=dial\nTo: <sip:{to}@192.0.2.9>\n\
+         Call-ID: {branch}\nCSeq: 1 INVITE\nContact: <sip:bot@192.0.2.2{mark}>\n\
+         Target-Dialog: {};local-tag={};remote-tag=bot\n{}",
+        first.call_id().unwrap(),
+        first.from_tag(),
+        sdp(SDP_B)
+    ));
+    s.settle();
+}
+
 #[test]
 fn the_call_of_a_dial_names_the_bot_in_diversion_and_a_briefing_does_not() {
     for (mark, has_diversion) in [(";bridge=1", true), ("", false)] {
         let mut s = with_bot_of(None);
-        s.c.dials(A100, BOT);
-        s.settle();
-        s.bot_answers();
-        let (first, branch) = (s.bot_invite(), s.c.h.w.branch());
-        s.gateway_says(&format!(
-            "INVITE sip:{NUMBER}@192.0.2.9 SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\n\
-             Max-Forwards: 70\nFrom: <sip:+4940100@192.0.2.2>;tag=dial\nTo: <sip:{NUMBER}@192.0.2.9>\n\
-             Call-ID: {branch}\nCSeq: 1 INVITE\nContact: <sip:bot@192.0.2.2{mark}>\n\
-             Target-Dialog: {};local-tag={};remote-tag=bot\n{}",
-            first.call_id().unwrap(),
-            first.from_tag(),
-            sdp(SDP_B)
-        ));
-        s.settle();
+        bot_calls_for_caller(&mut s, NUMBER, mark);
         let invite = s.at_carrier().unwrap_or_else(|| panic!("{}", s.ladder()));
         let diversion = invite.header(HeaderName::Diversion);
         assert_eq!(diversion.is_some_and(|it| it.contains(BOT)), has_diversion, "{}", s.ladder());
+    }
+}
+
+#[test]
+fn a_dial_parks_its_call_in_a_slot_and_a_briefing_does_not() {
+    for (mark, is_parked) in [(";bridge=1", true), ("", false)] {
+        let settings = settings(Scenario::BotTransfer, NUMBER, None);
+        let mut s = Stage::begin(settings, Scenario::Park, None, NUMBER);
+        bot_calls_for_caller(&mut s, SLOT, mark);
+        assert_eq!(s.has_call_with(Some(&address(SLOT)), None), is_parked, "{}", s.ladder());
     }
 }

@@ -310,7 +310,7 @@ impl Stage {
     }
 
     /// Whether a call is up between these users. `None` stands for the carrier.
-    fn has_call_with(&self, callee: Option<&str>, caller: Option<&str>) -> bool {
+    pub(super) fn has_call_with(&self, callee: Option<&str>, caller: Option<&str>) -> bool {
         let is = |leg: &LegSummary, user| leg.user.as_ref().map(UserId::aor) == user;
         self.c.h.w.core.calls().any(|call| {
             call.state == CallState::Up
