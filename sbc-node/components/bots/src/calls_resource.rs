@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_bot_types::{
-    CallsError, CallsReply, CallsRequest, Form, NotCalled, OutgoingCall, Parameters, call_id_of,
+    CallsError, CallsReply, CallsRequest, Form, NotCalled, OutgoingCall, Parameters, side_id_of,
 };
 use sbc_files::time::unix_ms;
 use sbc_http::Url;
@@ -24,6 +24,7 @@ use crate::session::check_call;
 const ROW_WITHIN: Duration = Duration::from_secs(1);
 const DONE_WITHIN: Duration = Duration::from_secs(5);
 /// Twilio's numbers of errors.
+const FOREIGN_FROM: u32 = 21_210;
 const UNREACHABLE: u32 = 21_214;
 const NOT_IN_PROGRESS: u32 = 21_220;
 
@@ -80,11 +81,11 @@ impl Gateway {
                 }
             }
             CallsRequest::Fetch(sid) => {
-                let call = call_id_of(&sid);
+                let call = side_id_of(&sid);
                 Ok(self.row(trunk, call, has_majority).await?.resource(&bot.settings, call))
             }
             CallsRequest::Update(sid, form) => {
-                let call = call_id_of(&sid);
+                let call = side_id_of(&sid);
                 self.update(&bot, call, self.row(trunk, call, has_majority).await?, form).await
             }
         }
@@ -118,6 +119,9 @@ impl Gateway {
         let (row, headers) = read(bot, form, |fields| fields.create(first)).await?;
         check_call(&outgoing(bot, &row, headers.clone()))
             .map_err(|why| CallsError::bad_request(BAD_NUMBER, why))?;
+        bot.settings
+            .check_caller(&row.from)
+            .map_err(|why| CallsError::bad_request(FOREIGN_FROM, why))?;
         // The bot could neither fetch nor end a call without a row.
         if !self.ledger.look(|rows| rows.calls.has_share(&bot.settings.trunk, 0)) {
             return Err(unavailable("the trunk has too many calls"));
@@ -141,7 +145,7 @@ impl Gateway {
             }
             // A callee may refuse at once, and a bot expects that in its callback.
             Err(NotCalled::Refused { call, status, .. })
-                if Status::of_failure(status) != Status::Failed =>
+                if Status::of_failure(status, false) != Status::Failed =>
             {
                 Ok(row.resource(&bot.settings, &call))
             }
@@ -240,7 +244,7 @@ mod tests {
 
     use bytes::Bytes;
     use futures_util::future::BoxFuture;
-    use sbc_bot_types::BotReport;
+    use sbc_bot_types::{BotReport, BotSettings, call_id_of};
     use sbc_table::Row as _;
 
     use super::*;
@@ -270,6 +274,7 @@ mod tests {
     fn gateway() -> Arc<Gateway> {
         let mut settings = settings("");
         settings.script.webhook = Some("https://bot.example/".to_owned());
+        settings.numbers = Some(vec!["1".into(), "+4930555*".into()]);
         let (relay, _) = media_sockets::InternalNetwork::new(1).unwrap();
         let gateway = Gateway::start(Arc::new(NoShards), relay, [127, 0, 0, 1].into(), 1).unwrap();
         gateway.configure(vec![Bot::new(settings).unwrap()], None);
@@ -308,6 +313,40 @@ mod tests {
         };
         let creating = create(format!("To=sip:a@b:5080?X-A=1&From=1&Other={long}"));
         assert_eq!(tokio::join!(creating, other_node).0, Ok("made".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_call_from_a_foreign_number_gets_twilios_error() {
+        let gateway = gateway();
+        for from in ["100", "sip:100@b.example", "+4930556", "+4930555x", "sip:+4930555;x@b"] {
+            let form = [("To", "2"), ("From", from)].map(|(name, it)| (name.into(), it.into()));
+            let request = CallsRequest::Create(form.into_iter().collect());
+            let refusal = gateway.serve_calls("assistant", request, None, true).await.unwrap_err();
+            assert_eq!((refusal.status, refusal.code), (400, FOREIGN_FROM), "{from}");
+        }
+        let settings = &gateway.bot_of("assistant").unwrap().settings;
+        let checked = ["1", "+4930555200", "11"].map(|caller| settings.check_caller(caller));
+        assert_eq!(checked, [Ok(()), Ok(()), Err(NotCalled::ForeignCaller)]);
+    }
+
+    #[test]
+    fn the_called_side_of_a_bots_call_to_itself_has_a_sid_of_its_own() {
+        let gateway = gateway();
+        let settings = BotSettings { account: Some("AC1".into()), ..settings("") };
+        let call = "0123456789abcdef";
+        let key = row::key("assistant", call);
+        let _session = gateway.ledger.attach(&key);
+        assert_eq!(gateway.id_of_callee("assistant", call), call, "a second attempt");
+        gateway.ledger.note_outgoing(&key);
+        assert_eq!(gateway.id_of_callee("other", call), call);
+        let called = gateway.id_of_callee("assistant", call);
+        let sids = [call, &called].map(|id| settings.call_sid(id));
+        assert_eq!(
+            sids,
+            ["CA00000000000000000123456789abcdef", "CA00000000000000010123456789abcdef"]
+        );
+        assert_eq!(sids.each_ref().map(|sid| side_id_of(sid)), [call, &called]);
+        assert_eq!(sids.each_ref().map(|sid| call_id_of(sid)), [call, call]);
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! Reads TwiML. The parser takes no DTD, and so no entities.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use roxmltree::{Document, Error, Node, ParsingOptions};
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use super::fault::Fault;
 use super::hosts::{Hosts, Scheme};
-use super::verb::{Clip, Dial, Stream, Target, Utterance, Verb};
+use super::verb::{Clip, Dial, Gather, Stream, Target, Utterance, Verb};
 
 /// Twilio's limit.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
@@ -24,6 +25,8 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The meaning of `loop="0"` at Twilio.
 const TIMES_MAX: u32 = 1_000;
 const PAUSE_S_MAX: u32 = 24 * 3_600;
+/// The most digits that one `<Gather>` collects.
+const DIGITS_MAX: u32 = 128;
 const NAME_BYTES_MAX: usize = 64;
 /// The part of a verb's name that its fault quotes.
 const VERB_BYTES_MAX: usize = 32;
@@ -34,10 +37,9 @@ pub(crate) fn read(bytes: &[u8], base: Option<&Url>, hosts: &Hosts) -> Result<Ve
         return Err(Fault::TooLarge);
     }
     let text = str::from_utf8(bytes).map_err(|_| Fault::NotXml)?;
-    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
     // Templates in the source of a bot often begin with a line break.
-    let document = Document::parse_with_options(text.trim_start(), options);
-    let document = document.map_err(|error| match error {
+    let text = with_prefixes_declared(text.trim_start());
+    let document = parse(&text).map_err(|error| match error {
         // The error page of a web server has one too.
         Error::DtdDetected if text.contains("<Response") => Fault::Dtd,
         Error::NodesLimitReached => Fault::TooLarge,
@@ -53,6 +55,19 @@ pub(crate) fn read(bytes: &[u8], base: Option<&Url>, hosts: &Hosts) -> Result<Ve
     fits(&reader.verbs, VERBS_BYTES_MAX)?;
     refuse_unsupported(&reader.verbs)?;
     Ok(reader.verbs)
+}
+
+fn parse(text: &str) -> Result<Document<'_>, Error> {
+    let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
+    Document::parse_with_options(text, options)
+}
+
+/// Twilio accepts the prefix of Polly's SSML tags, as in `<amazon:effect>`, without a declaration.
+fn with_prefixes_declared(text: &str) -> Cow<'_, str> {
+    if text.contains("<amazon:") && matches!(parse(text), Err(Error::UnknownNamespace(..))) {
+        return text.replacen("<Response", "<Response xmlns:amazon='amazon'", 1).into();
+    }
+    text.into()
 }
 
 fn fits(value: &impl Serialize, bytes_max: usize) -> Result<(), Fault> {
@@ -72,8 +87,9 @@ fn refuse_unsupported(verbs: &[Verb]) -> Result<(), Fault> {
             | Verb::Stop(_)
             | Verb::Play { .. }
             | Verb::Keys(_)
-            | Verb::Pause { .. } => {}
+            | Verb::Pause { gather: None, .. } => {}
             Verb::Bot
+            | Verb::Pause { gather: Some(_), .. }
             | Verb::Connect(_)
             | Verb::Dial(_)
             | Verb::Redirect { .. }
@@ -95,6 +111,7 @@ impl Reader<'_> {
         let verb = match name(element) {
             "Connect" | "Start" | "Stop" => return self.with_stream(element),
             "Dial" => return self.dial(element),
+            "Gather" => return self.gather(element),
             "Say" => {
                 let Some(utterance) = utterance(element)? else { return Ok(()) };
                 Verb::Play { clip: Clip::Speech(utterance), times: times(element) }
@@ -106,9 +123,10 @@ impl Reader<'_> {
                     Verb::Play { clip: Clip::File(file), times: times(element) }
                 }
             },
-            "Pause" => {
-                Verb::Pause { seconds: number(element, "length").unwrap_or(1).min(PAUSE_S_MAX) }
-            }
+            "Pause" => Verb::Pause {
+                seconds: number(element, "length").unwrap_or(1).min(PAUSE_S_MAX),
+                gather: None,
+            },
             "Redirect" => {
                 let method = method(element.attribute("method"));
                 Verb::redirect(self.target(&text(element), method, Scheme::Http)?)
@@ -135,9 +153,15 @@ impl Reader<'_> {
         if elements(element).next().is_none() {
             return Err(Fault::Bad("Stream"));
         }
+        let action = match name(element) {
+            "Connect" => self.linked(element, ["action", "method"])?,
+            _ => None,
+        };
         for noun in elements(element) {
             let verb = match (name(element), name(noun)) {
-                ("Connect", "Stream") => Verb::Connect(self.stream(noun)?),
+                ("Connect", "Stream") => {
+                    Verb::Connect(Stream { action: action.clone(), ..self.stream(noun)? })
+                }
                 ("Start", "Stream") => {
                     let stream = self.stream(noun)?;
                     fits(&stream, START_BYTES_MAX)?;
@@ -148,10 +172,7 @@ impl Reader<'_> {
             };
             self.verbs.push(verb);
         }
-        if name(element) == "Connect" {
-            let action = self.linked(element, ["action", "method"])?;
-            self.verbs.extend(action.map(Verb::redirect));
-        }
+        self.verbs.extend(action.map(Verb::redirect));
         Ok(())
     }
 
@@ -175,7 +196,37 @@ impl Reader<'_> {
                 Some(_) | None => Tracks::Inbound,
             },
             callback: self.linked(element, ["statusCallback", "statusCallbackMethod"])?,
+            action: None,
         })
+    }
+
+    /// Writes the nested verbs, and then the wait for digits.
+    fn gather(&mut self, element: Node<'_, '_>) -> Result<(), Fault> {
+        if element.attribute("input").is_some_and(|input| !input.contains("dtmf")) {
+            self.verbs.push(Verb::Unsupported("Gather For Speech".to_owned()));
+            return Ok(());
+        }
+        let first = self.verbs.len();
+        for prompt in elements(element) {
+            if !matches!(name(prompt), "Say" | "Play" | "Pause") {
+                return Err(Fault::Bad("Gather"));
+            }
+            self.verb(prompt)?;
+        }
+        // Without `action`, the digits go to the URL of this document.
+        let action = element.attribute("action").unwrap_or_default();
+        let digits_max = number(element, "numDigits").filter(|count| *count > 0);
+        let reports_empty = element.attribute("actionOnEmptyResult");
+        let gather = Gather {
+            prompts: self.verbs.len() - first,
+            digits_max: digits_max.unwrap_or(DIGITS_MAX).min(DIGITS_MAX) as usize,
+            finish_key: element.attribute("finishOnKey").unwrap_or("#").trim().chars().next(),
+            action: self.target(action, method(element.attribute("method")), Scheme::Http)?,
+            reports_empty: reports_empty.is_some_and(|it| it.eq_ignore_ascii_case("true")),
+        };
+        let seconds = number(element, "timeout").unwrap_or(5).min(PAUSE_S_MAX);
+        self.verbs.push(Verb::Pause { seconds, gather: Some(gather) });
+        Ok(())
     }
 
     fn dial(&mut self, element: Node<'_, '_>) -> Result<(), Fault> {
@@ -193,7 +244,10 @@ impl Reader<'_> {
             }
             let (to, headers) = party(&text(noun)).ok_or(Fault::Bad("Dial"))?;
             let is_last = index + 1 == nouns.len();
-            let dial = Dial { to, headers, timeout_s, action: action.clone(), is_last };
+            let is_set = |name: &&str| noun.has_attribute(*name) || element.has_attribute(*name);
+            let ignored =
+                ["sendDigits", "url", "timeLimit"].into_iter().find(is_set).map(str::to_owned);
+            let dial = Dial { to, headers, timeout_s, action: action.clone(), is_last, ignored };
             self.verbs.push(Verb::Dial(dial));
         }
         Ok(())
@@ -309,13 +363,13 @@ pub(crate) mod tests {
 
     const ALL: &str = r#"<Start><Stream name="s" url="wss://a.cdn.example" track="both_tracks"/></Start>
         <Say language="de-DE" voice="--output=x" loop="2">A &amp;<break/>
-          <emphasis>B</emphasis></Say><Say/>
+          <amazon:effect>B</amazon:effect></Say><Say/>
         <Play loop="0">a.mp3</Play><Play digits="1w2"/><Pause length="x"/>
         <Connect action="/done" method="get"><Stream url="/ws" statusCallback="s">
           <Parameter name="a" value="&lt;"/><Parameter name="resumed" value="true"/></Stream></Connect>
         <Stop><Stream name="s"/></Stop>
         <Dial timeout="1"><Number>+1 (555) 01-0</Number><Sip>sip:a@b.example;lr?X-A=1%202</Sip></Dial>
-        <Gather/><Reject reason="busy"/><Hangup/>"#;
+        <Gather numDigits="2" finishOnKey="*"><Pause/></Gather><Record/><Reject reason="busy"/><Hangup/>"#;
 
     /// A node of another release must read this form.
     #[test]
@@ -340,12 +394,18 @@ pub(crate) mod tests {
                 "target": get("wss://bot.example/ws"), "name": "", "parameters": { "a": "<" },
                 "tracks": "inbound",
                 "callback": { "url": "https://bot.example/a/s", "method": "POST" },
+                "action": get("https://bot.example/done"),
             } },
             { "redirect": { "target": get("https://bot.example/done"), "fields": {} } },
             { "stop": "s" },
             dial("+1555010", json!({}), false),
             dial("sip:a@b.example;lr", json!({ "X-A": "1 2" }), true),
-            { "unsupported": "Gather" },
+            { "pause": { "seconds": 1 } },
+            { "pause": { "seconds": 5, "gather": {
+                "prompts": 1, "digits_max": 2, "finish_key": "*", "reports_empty": false,
+                "action": { "url": "https://bot.example/a/b", "method": "POST" },
+            } } },
+            { "unsupported": "Record" },
             { "reject": { "is_busy": true } },
             "hangup",
         ]);
@@ -384,7 +444,10 @@ pub(crate) mod tests {
             (" ".repeat(DOCUMENT_BYTES_MAX), Fault::TooLarge),
             (format!("<Say>{}</Say>", "a".repeat(4_000)).repeat(7), Fault::TooLarge),
             (format!("<Say>{}</Say>", "a".repeat(5_000)), Fault::Bad("Say")),
-            ("<Say>a</Say><Gather/>".to_owned(), unsupported("Gather")),
+            ("<Say>a</Say><Record/>".to_owned(), unsupported("Record")),
+            ("<Gather input='speech'/>".to_owned(), unsupported("Gather For Speech")),
+            ("<Gather><Gather/></Gather>".to_owned(), Fault::Bad("Gather")),
+            ("<Gather action='//other.example'/>".to_owned(), elsewhere()),
             (
                 "<Connect><ConversationRelay/></Connect>".to_owned(),
                 unsupported("ConversationRelay"),

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::bridge::Bridge;
 use super::briefing::{Brief, Errand, Note, Stage, Word};
-use super::dialog::{is_context, is_target};
+use super::dialog::{Caller, is_context, is_target};
 use super::music::{self, Music};
 use super::{BotState, CallState, Output, Session};
 use crate::protocol::{Mistake, Transfer};
@@ -36,6 +36,10 @@ pub(super) struct Transfers {
     count: u32,
     /// The status of the last transfer, if that has failed.
     pub(super) last_failure: Option<u16>,
+    /// Whether the target of the last transfer has rung.
+    pub(super) has_rung: bool,
+    /// The party that a bridged `<Dial>` presents. Without one it presents the bot, as a briefing does.
+    pub(super) caller: Option<Caller>,
     /// For a connection that resumes the stream: the state of the transfer, or a failure that none has heard.
     progress: Option<&'static str>,
     untold_failure: Option<u16>,
@@ -118,6 +122,7 @@ impl Session {
         }
         self.transfers.count += 1;
         self.transfers.last_failure = None;
+        self.transfers.has_rung = false;
         if transfer.briefing.is_none() && !transfer.is_bridge {
             return self.refer(now, &transfer);
         }
@@ -127,12 +132,20 @@ impl Session {
         if is_bridge {
             self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
         }
+        let from = match &self.transfers.caller {
+            Some(caller) if is_bridge => caller.clone(),
+            Some(_) | None => {
+                let own = self.dialog.own_number();
+                let number = own.unwrap_or_else(|| self.setup.settings.trunk.to_string());
+                Caller { number, name: String::new() }
+            }
+        };
         self.out.push_back(Output::Brief(Box::new(Brief {
             errand: Errand { caller: self.dialog.remote_tag.clone(), number, is_bridge },
             dialog: self.dialog.as_target(),
             call: self.moved_to.as_ref().unwrap_or(&self.setup.call).clone(),
             call_sid: self.setup.settings.call_sid(&self.setup.call),
-            from: self.dialog.own_number().unwrap_or_else(|| self.setup.settings.trunk.to_string()),
+            from,
             transfer,
         })));
     }
@@ -204,6 +217,7 @@ impl Session {
         match (&mut self.transfers.state, status) {
             (State::Cold { rings: rings @ false, .. }, 180..200) => {
                 *rings = true;
+                self.transfers.has_rung = true;
                 // With 183 the core plays the ringback of the caller's trunk.
                 if status == 180 {
                     self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
@@ -256,7 +270,10 @@ impl Session {
             // The join itself ends the briefing, so only the core knows its outcome.
             _ if is_joining => {}
             Stage::Failed(status) => return self.fail_transfer(status),
-            Stage::Ringing if is_news => self.report_progress("ringing"),
+            Stage::Ringing if is_news => {
+                self.transfers.has_rung = true;
+                self.report_progress("ringing");
+            }
             Stage::Talking if is_news => self.report_progress("briefing"),
             Stage::Bridged => {
                 self.voice.music = None;

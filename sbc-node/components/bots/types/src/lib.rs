@@ -66,10 +66,30 @@ impl Tracks {
 
 /// Makes `CA` and 32 digits of the 16 digits of a call's id.
 const SID_PREFIX: &str = "CA0000000000000000";
+/// The same for a [`called_side`].
+const CALLED_SID_PREFIX: &str = "CA000000000000000";
+const ID_DIGITS: usize = 16;
+
+/// The id for the called side of a call that a bot makes to itself. The calling side has the call's id.
+pub fn called_side(call: &str) -> String {
+    format!("1{call}")
+}
+
+fn is_called_side(id: &str) -> bool {
+    id.len() == ID_DIGITS + 1 && id.starts_with('1')
+}
+
+/// The id of a call or of its [`called_side`], from either form of its `callSid`.
+pub fn side_id_of(sid: &str) -> &str {
+    let called = sid.strip_prefix(CALLED_SID_PREFIX).filter(|id| is_called_side(id));
+    let call = sid.strip_prefix(SID_PREFIX).filter(|id| id.len() == ID_DIGITS);
+    called.or(call).unwrap_or(sid)
+}
 
 /// The id of a call in CDRs and in the API, from either form of its `callSid`.
 pub fn call_id_of(sid: &str) -> &str {
-    sid.strip_prefix(SID_PREFIX).filter(|id| id.len() == 16).unwrap_or(sid)
+    let id = side_id_of(sid);
+    if is_called_side(id) { &id[1..] } else { id }
 }
 
 /// The keys of a trunk's `bot`.
@@ -88,6 +108,8 @@ pub struct BotSettings {
     pub tracks: Tracks,
     /// With it, the ids of a call have Twilio's form.
     pub account: Option<Arc<str>>,
+    /// The caller IDs that its own calls may present; `None` allows any. Digits with `*` are a block.
+    pub numbers: Option<Vec<Box<str>>>,
     /// For the `start` of each call.
     pub parameters: Parameters,
     /// The trunk's `headers.set`, which only calls to the bot have in their INVITE.
@@ -118,6 +140,7 @@ impl BotSettings {
             sample_rate_hz: 16_000,
             tracks: Tracks::default(),
             account: None,
+            numbers: None,
             parameters: Parameters::new(),
             sip_headers: Parameters::new(),
             headers: Parameters::new(),
@@ -130,6 +153,26 @@ impl BotSettings {
             music: None,
             detects_machines: false,
             script: ScriptSettings::default(),
+        }
+    }
+
+    /// Checks the caller ID of a call that the bot makes. The comparison is literal, because the text goes
+    /// into From as it is.
+    ///
+    /// # Errors
+    /// The number is not one of the bot's.
+    pub fn check_caller(&self, caller: &str) -> Result<(), NotCalled> {
+        let is_own = |own: &str| match own.strip_suffix('*') {
+            Some(block) => caller
+                .strip_prefix(block)
+                .is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit())),
+            None => own == caller,
+        };
+        match &self.numbers {
+            Some(numbers) if !numbers.iter().any(|own| is_own(own)) => {
+                Err(NotCalled::ForeignCaller)
+            }
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -150,7 +193,8 @@ impl BotSettings {
 
     /// The name that the bot has for the call with this id.
     pub fn call_sid(&self, id: &str) -> String {
-        if self.account.is_some() { format!("{SID_PREFIX}{id}") } else { id.to_owned() }
+        let prefix = if is_called_side(id) { CALLED_SID_PREFIX } else { SID_PREFIX };
+        if self.account.is_some() { format!("{prefix}{id}") } else { id.to_owned() }
     }
 }
 
@@ -187,6 +231,8 @@ pub enum NotCalled {
         "the headers are X-* and User-to-User, each of one line, and 1 KiB with numbers and parameters"
     )]
     Headers,
+    #[error("the caller is not one of the bot's numbers")]
+    ForeignCaller,
     /// The node or the bot cannot take it now.
     #[error("{0}")]
     Unavailable(String),

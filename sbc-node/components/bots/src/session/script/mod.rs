@@ -1,9 +1,12 @@
 //! The script of a call with a webhook or with the Calls resource. This file keeps its status and its row,
-//! `verbs.rs` runs it, and `streams.rs` has the streams of `<Start>` and the callbacks of all streams.
+//! `verbs.rs` runs it with `dial.rs` and `gather.rs`, and `streams.rs` has the streams of `<Start>` and the
+//! callbacks of all streams.
 //!
 //! The script follows the session: after each input it looks at the states of the call and of the bot. A verb
 //! stays first in the row until it is done, so the next node begins with that verb.
 
+mod dial;
+mod gather;
 mod streams;
 mod verbs;
 
@@ -15,7 +18,7 @@ use sbc_sip::sip::{Message, Method};
 use self::streams::Started;
 use super::dialling::Dialling;
 use super::report::milliseconds;
-use super::{CallState, CloseCode, Output, ScriptEvent, ScriptOrder, Session};
+use super::{CallState, CloseCode, Output, ScriptEvent, ScriptOrder, Session, invite};
 use crate::protocol::Role;
 use crate::script::ledger::LIVE_FOR;
 use crate::script::row::{CallRow, Request, Status, StatusCallback, Update};
@@ -38,6 +41,11 @@ enum Step {
     },
     Pausing {
         until: Instant,
+    },
+    /// The prompts of a `<Gather>` are over, and the next digit must come by `until`.
+    Gathering {
+        until: Instant,
+        digits: String,
     },
     /// The stream of `<Start>` opens, so that it gets the next verb's audio from its beginning.
     Starting {
@@ -70,6 +78,8 @@ pub(super) struct Script {
     end: Option<Status>,
     documents: verbs::Documents,
     started: Vec<Started>,
+    /// The DTMF digits of the current input.
+    keys: Vec<char>,
 }
 
 impl Script {
@@ -83,16 +93,21 @@ impl Script {
         Some(Duration::from_millis(self.unix_ms(now).saturating_sub(self.row.answered_ms?)))
     }
 
+    fn forget_bridge(&mut self) {
+        self.row.is_bridged = false;
+        self.row.bridged_ms = None;
+    }
+
     fn replace_verbs(&mut self, verbs: Vec<Verb>) {
         self.row.verbs = verbs.into();
-        self.row.is_bridged = false;
+        self.forget_bridge();
         self.step = Step::Next;
         self.has_changed = true;
     }
 
     fn next_verb(&mut self) {
         self.row.verbs.pop_front();
-        self.row.is_bridged = false;
+        self.forget_bridge();
         self.step = Step::Next;
         self.has_changed = true;
     }
@@ -133,9 +148,16 @@ impl Session {
         let row = row.filter(|row| (is_dialling || self.is_resumed) && !row.status.is_final());
         let number = |name: &str| self.dialog.parameters.get(name).cloned().unwrap_or_default();
         let callback = self.setup.settings.script.status_callback.clone();
+        let invite = match (&self.call, self.role) {
+            (CallState::Ringing(invite), Role::Party) => Some(&**invite),
+            (_, _) => None,
+        };
         let row = row.unwrap_or_else(|| CallRow {
             from: number("from_number"),
             to: number("to_number"),
+            forwarded_from: invite.and_then(invite::forwarded_from),
+            caller_name: invite.and_then(invite::caller_name),
+            is_withheld: invite.is_some_and(invite::is_withheld),
             is_outgoing: is_dialling,
             created_ms: unix_ms,
             callback: callback
@@ -154,6 +176,7 @@ impl Session {
             end: None,
             documents: verbs::Documents::default(),
             started: Vec::new(),
+            keys: Vec::new(),
         }));
     }
 
@@ -270,7 +293,7 @@ impl Session {
             }
             CallState::Ending | CallState::Over => script
                 .end
-                .or(script.row.sip_status.map(Status::of_failure))
+                .or(script.row.sip_status.map(|status| Status::of_failure(status, script.rings)))
                 .unwrap_or(Status::Failed),
         }
     }
@@ -281,7 +304,9 @@ impl Session {
             return;
         }
         if status.is_final() {
-            self.report_last_dial(script);
+            script.row.status = status;
+            self.report_last_dial(now, script);
+            self.report_last_connect(script);
             self.interrupt(script);
             self.close_started(script, CloseCode::Normal);
         }
@@ -375,6 +400,9 @@ impl Session {
     }
 
     fn replace_script(&mut self, now: Instant, script: &mut Script, verbs: Vec<Verb>) {
+        if verbs == [Verb::Hangup] {
+            self.report_last_dial(now, script);
+        }
         self.interrupt(script);
         self.stop_bot();
         self.playout.discard();

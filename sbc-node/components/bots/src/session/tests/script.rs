@@ -10,6 +10,9 @@ use crate::script::forms::tests::{created, update};
 use crate::script::row::{CallRow, Request, Status};
 use crate::script::twiml::tests::response;
 
+mod dial;
+mod gather;
+
 const CONNECT: &str =
     "<Connect><Stream url='/ws'><Parameter name='to_number' value='own'/></Stream></Connect>";
 const START: &str = "<Start><Stream name='s' url='/text' track='both_tracks'/></Start>";
@@ -22,6 +25,12 @@ fn scripted(row: Option<CallRow>, on_loss: Option<&str>) -> Setup {
     settings.script.webhook = Some("https://bot.example/twiml".to_owned());
     settings.script.status_callback = Some("https://bot.example/end".to_owned());
     Setup { script: Some((row, 1_700_000_000_000)), ..setup_of(settings) }
+}
+
+fn without_callback() -> Setup {
+    let mut setup = scripted(None, None);
+    setup.settings.script.status_callback = None;
+    setup
 }
 
 fn incoming(setup: Setup) -> World {
@@ -189,7 +198,7 @@ fn only_reject_and_a_fault_leave_a_call_unanswered() {
     for (verbs, refusal, status) in [
         ("<Reject reason='busy'/>", (486, "Busy Here"), "busy"),
         ("<Reject/>", (603, "Decline"), "no-answer"),
-        ("<Say>a</Say><Gather/>", (503, "TwiML Has The Unsupported Verb Gather"), "failed"),
+        ("<Say>a</Say><Record/>", (503, "TwiML Has The Unsupported Verb Record"), "failed"),
         ("<", (503, "TwiML Is Not XML"), "failed"),
     ] {
         let mut w = with(verbs);
@@ -205,6 +214,46 @@ fn only_reject_and_a_fault_leave_a_call_unanswered() {
     let mut w = with(&format!("{CONNECT}<Pause length='40'/>"));
     w.link(LinkEvent::Failed(ConnectError::Unreachable));
     assert_eq!(w.refusal().0, 503);
+}
+
+#[test]
+fn a_stream_that_fails_before_the_answer_is_skipped_if_the_document_has_an_alternative() {
+    let mut w = with(&format!("{CONNECT}<Redirect>/person</Redirect>"));
+    w.link(LinkEvent::Failed(ConnectError::Unreachable));
+    assert_eq!(w.document("<Hangup/>").target.url, "https://bot.example/person");
+    assert_eq!(w.refusal().0, 503, "no verb has answered, so the next trunk is tried");
+
+    let with_action = CONNECT.replace("<Connect>", "<Connect action='/done'>");
+    for verbs in [with_action, format!("{CONNECT}<Say>Bye</Say><Hangup/><Dial>1</Dial>")] {
+        let mut w = with(&verbs);
+        w.link(LinkEvent::Failed(ConnectError::Unreachable));
+        assert_eq!((w.refusal().0, w.callbacks("CallStatus")), (503, vec!["failed"]));
+    }
+}
+
+#[test]
+fn the_action_of_connect_learns_that_the_caller_has_hung_up() {
+    let mut w = with(&CONNECT.replace("<Connect>", "<Connect action='/done'>")).connected();
+    w.core("BYE", 2, "");
+    let urls = w.script.iter().filter_map(|order| match order {
+        ScriptOrder::Notify(request) => Some(&*request.target.url),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(urls), ["https://bot.example/done", "https://bot.example/end"]);
+    assert_eq!(w.callbacks("CallStatus"), ["completed", "completed"]);
+}
+
+#[test]
+fn a_forwarded_call_names_the_last_number_that_has_forwarded_it() {
+    let diversion = "Diversion: <sip:+4930777@a>;reason=no-answer, <sip:+4930888@a>\r\n";
+    let invite = request("INVITE", (NUMBER, ""), 1, diversion, OFFER);
+    let named = String::from_utf8_lossy(invite.as_bytes()).replace("From: ", "From: \"A B\" ");
+    let mut w = World::invited(scripted(None, None), &parse(named.into()));
+    let fields = w.fetch().expect("a request").fields;
+    assert_eq!([&fields["ForwardedFrom"], &fields["CallerName"]], ["+4930777", "A B"]);
+    let row = CallRow { status: Status::Initiated, ..w.row() };
+    let call: Value = serde_json::from_str(&row.resource(&settings(""), "c0ffee")).unwrap();
+    assert_eq!([&call["forwarded_from"], &call["status"]], ["+4930777", "queued"]);
 }
 
 #[test]
@@ -248,7 +297,7 @@ fn a_loop_fails_unless_an_answered_caller_spends_time_in_it() {
 fn a_fault_or_a_lost_stream_of_an_answered_call_leads_to_on_loss() {
     for end in [LinkEvent::HungUp, LinkEvent::Lost(Loss::Silent)] {
         let mut w = incoming(scripted(None, Some("100")));
-        w.document(&format!("{CONNECT}<Gather/>"));
+        w.document(&format!("{CONNECT}<Record/>"));
         let mut w = w.connected();
         w.link(end.clone());
         w.frames(3);
@@ -259,32 +308,11 @@ fn a_fault_or_a_lost_stream_of_an_answered_call_leads_to_on_loss() {
 }
 
 #[test]
-fn a_dial_tries_its_numbers_in_turn_and_tells_its_action() {
-    let dial =
-        "<Dial action='/after' timeout='5'><Number>1</Number><Number>2</Number></Dial><Hangup/>";
-    let mut w = with(dial);
-    w.acknowledged();
-    assert!(w.refers_to(202).starts_with("<sip:1@"));
-    w.frames(251);
-    assert!(w.refers_to(202).ends_with(";method=CANCEL>"));
-    w.core("NOTIFY", 2, "SIP/2.0 487 X\r\n");
-    assert!(w.refers_to(202).starts_with("<sip:2@"));
-    w.core("NOTIFY", 3, "SIP/2.0 486 X\r\n");
-    let asked = w.document("<Dial action='/last'>3</Dial>");
-    assert_eq!(asked.target.url, "https://bot.example/after");
-    assert_eq!(asked.fields["DialCallStatus"], "busy");
-    assert!(w.refers_to(202).starts_with("<sip:3@"));
-    w.sip.clear();
-    w.notified(200);
-    w.core("BYE", 4, "");
-    assert_eq!(w.callbacks("DialCallStatus"), ["completed"]);
-}
-
-#[test]
 fn a_dial_reaches_a_uri_with_its_port_its_parameters_and_its_headers() {
     let uri = format!("sip:{}@b.example:5080;transport=tcp", "a".repeat(200));
     for start in ["", START] {
-        let mut w = with(&format!("{start}<Dial><Sip>{uri}?X-From=+1</Sip></Dial>"));
+        let mut w = incoming(without_callback());
+        w.document(&format!("{start}<Dial><Sip>{uri}?X-From=+1</Sip></Dial>"));
         w.acknowledged();
         w.event(ScriptEvent::Link(1, LinkEvent::Opened));
         if let Some(brief) = w.briefs.pop() {
@@ -317,6 +345,7 @@ fn a_started_stream_gets_both_tracks_until_it_is_stopped() {
     assert_eq!([track("inbound", 2), track("outbound", 1), track("inbound", 1)], [160, 3_200, 0]);
     assert_eq!(messages.last().unwrap()["event"], "stop");
     assert_eq!(w.callbacks("StreamEvent"), ["stream-started", "stream-stopped"]);
+    assert!(w.callbacks("Timestamp")[0].starts_with("2023-11-14T22:13:20"));
     assert_eq!(w.callbacks("StreamSid")[0], messages[1]["streamSid"].as_str().unwrap());
     assert!(w.sip.is_empty());
 }
@@ -401,7 +430,9 @@ fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_go
 
 #[test]
 fn an_update_stops_the_stream_and_its_audio_once() {
-    let mut w = with(CONNECT).connected();
+    let mut w = incoming(without_callback());
+    w.document(CONNECT);
+    let mut w = w.connected();
     w.says(&[1; 80_000]);
     let dial = "Twiml=<Response><Dial>100</Dial></Response>";
     w.update(7, dial);
@@ -450,7 +481,10 @@ fn an_outgoing_call_asks_for_its_script_at_the_answer_and_reports_each_status() 
     cookies.set(&asked.target.url.parse().unwrap(), "a=1");
     w.event(ScriptEvent::Fetched(Err(Fault::NotXml), cookies.clone()));
     assert_eq!(w.row().cookies, cookies);
-    assert_eq!(w.document("<Pause length='60'/>").target.url, "https://bot.example/spare");
+    let spare = w.document("<Pause length='60'/>");
+    assert_eq!(spare.target.url, "https://bot.example/spare");
+    let error = [&spare.fields["ErrorCode"], &spare.fields["ErrorUrl"]];
+    assert_eq!(error, ["12100", "https://bot.example/out"]);
     w.frames(112);
     w.responds("BYE", 200);
     assert_eq!(w.callbacks("CallStatus"), ["initiated", "ringing", "in-progress", "completed"]);
@@ -482,15 +516,19 @@ fn a_listener_gets_the_first_stream_of_its_webhook_and_has_no_row() {
 
 #[test]
 fn an_outgoing_call_without_an_answer_ends_with_twilios_word() {
-    for (sip_status, status) in [(486, "busy"), (480, "no-answer"), (404, "failed")] {
+    for (sip_status, status) in
+        [(486, "busy"), (480, "no-answer"), (404, "failed"), (408, "failed")]
+    {
         let (mut w, invite) = outgoing(URL);
         w.callee(&invite, sip_status);
         assert_eq!(w.callbacks("CallStatus"), ["initiated", status]);
         assert_eq!(w.callbacks("SipResponseCode"), [sip_status.to_string()]);
     }
-    for (cancels, status) in [(false, "no-answer"), (true, "canceled")] {
+    for (progress, cancels, status) in
+        [(180, false, "no-answer"), (100, false, "failed"), (100, true, "canceled")]
+    {
         let (mut w, invite) = outgoing(&format!("{URL}&Timeout=1"));
-        w.callee(&invite, 100);
+        w.callee(&invite, progress);
         w.frames(48);
         assert!(w.sip.is_empty());
         if cancels {
@@ -499,7 +537,7 @@ fn an_outgoing_call_without_an_answer_ends_with_twilios_word() {
         w.frames(if cancels { 1 } else { 2 });
         w.responds("CANCEL", 200);
         w.callee(&invite, 487);
-        assert_eq!(w.callbacks("CallStatus"), ["initiated", status]);
+        assert_eq!(w.callbacks("CallStatus").last(), Some(&status));
     }
 }
 

@@ -257,6 +257,8 @@ pub(crate) struct Setup {
     pub(crate) referred: Option<Referred>,
     /// A bot calls for the owner of another call (`setup/briefing.rs`).
     pub(crate) is_briefing: bool,
+    /// The number of that bot for Diversion, if the call presents the bot's caller.
+    pub(crate) dialling_bot: Option<Box<super::Diverted>>,
     /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
     pub(crate) stay: Option<Box<QueueStay>>,
     /// The number of times that the unanswered call was written to the replicated state.
@@ -395,6 +397,7 @@ impl Setup {
             replaced: None,
             referred: None,
             is_briefing: false,
+            dialling_bot: None,
             stay: None,
             early_writes: 0,
             credit: None,
@@ -414,6 +417,11 @@ impl Setup {
     /// Whether the call rings the phones of a user who has asked for it by click-to-dial.
     pub(crate) fn is_click_to_dial(&self) -> bool {
         self.referred.as_ref().is_some_and(|referred| referred.dials.is_some())
+    }
+
+    /// Whether another party sends its caller to the target, by REFER or by a bot's `<Dial>`.
+    pub(crate) fn is_transfer(&self) -> bool {
+        self.referred.is_some() || self.dialling_bot.is_some()
     }
 
     pub(crate) fn trying(&self) -> Option<&Trying> {

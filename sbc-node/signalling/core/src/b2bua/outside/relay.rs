@@ -190,8 +190,9 @@ impl Relays {
             flow: incoming.flow,
         };
         let subscribes = matches!(message.method(), Some(Method::Subscribe | Method::Refer));
-        let subscription =
-            subscribes.then(|| self.subscriptions.begin(cx, &pending, &by)).transpose()?;
+        let subscription = subscribes
+            .then(|| self.subscriptions.begin(cx, &pending, &by, sender.password))
+            .transpose()?;
         let (subscription, tag) = subscription.unzip();
         cx.env.stats.relayed += 1;
         let relay = Relay {
@@ -274,7 +275,7 @@ impl Relays {
                 relay.failure.get_or_insert(480);
                 let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
                 if let Ok(ask) = &ask {
-                    let sender = relay.user.as_ref();
+                    let sender = (&relay.from.config, relay.user.as_ref());
                     let callee = UserId::new(&*ask.aor);
                     tenancy::present_caller(cx, &mut relay.plan, relay.hop, sender, &callee);
                     if is_message && queue_plan(cx).is_some_and(|it| it.serves(callee.aor())) {
@@ -522,7 +523,7 @@ fn planned(
         Initiation::Request
     };
     let plan = query.and_then(|query| by.route(cx, way, &query, &decision));
-    if served::takes(cx, incoming, sender, &plan) {
+    if served::takes(cx, incoming, sender, &request, &plan) {
         return Ok(None);
     }
     Ok(Some((request, by, plan?)))

@@ -13,7 +13,7 @@ use crate::sip::{HeaderName, Message};
 pub(super) const CONTACT: &str = "Contact: <sip:bob@192.0.2.1:5060;line=7>\nExpires: 60\n";
 pub(super) const CHALLENGE: &str =
     "WWW-Authenticate: Digest realm=\"core\", nonce=\"n1\", qop=\"auth\"\n";
-const CREDENTIALS: &str = "Authorization: Digest username=\"bob\", realm=\"core\", nonce=\"n1\", uri=\"sip:example.com\", response=\"0\"\n";
+pub(super) const CREDENTIALS: &str = "Authorization: Digest username=\"bob\", realm=\"core\", nonce=\"n1\", uri=\"sip:example.com\", response=\"0\"\n";
 
 fn cached(mode: UpstreamMode) -> World {
     cached_with(mode, None)

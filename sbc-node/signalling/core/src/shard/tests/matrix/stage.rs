@@ -284,7 +284,7 @@ impl Stage {
     }
 
     /// The request for the target that the carrier has got.
-    fn at_carrier(&self) -> Option<Message> {
+    pub(super) fn at_carrier(&self) -> Option<Message> {
         let is_for_target = |it: &Message| {
             (is_new(it) && it.request_uri_str().contains(self.to))
                 || it.header(HeaderName::ReferTo).is_some_and(|to| to.contains(self.to))
@@ -310,7 +310,7 @@ impl Stage {
     }
 
     /// Whether a call is up between these users. `None` stands for the carrier.
-    fn has_call_with(&self, callee: Option<&str>, caller: Option<&str>) -> bool {
+    pub(super) fn has_call_with(&self, callee: Option<&str>, caller: Option<&str>) -> bool {
         let is = |leg: &LegSummary, user| leg.user.as_ref().map(UserId::aor) == user;
         self.c.h.w.core.calls().any(|call| {
             call.state == CallState::Up
