@@ -89,7 +89,26 @@ fn parts<'a, 'i>(rule: Node<'a, 'i>, kind: &'static str) -> impl Iterator<Item =
     named(rule, (POLICY, kind)).flat_map(xml::children)
 }
 
+/// Whether a rule grants all services, persons and devices, and says nothing about their attributes. Jitsi
+/// writes that for contacts that may see everything, although by RFC 5025 §3.3.2 it would hide "away".
+fn grants_all_components(rule: Node<'_, '_>) -> bool {
+    const GRANTS: [(&str, &str); 3] = [
+        ("provide-services", "all-services"),
+        ("provide-persons", "all-persons"),
+        ("provide-devices", "all-devices"),
+    ];
+    let has = |(component, all)| {
+        let mut elements = parts(rule, "transformations");
+        elements
+            .any(|it| it.has_tag_name((RULES, component)) && named(it, (RULES, all)).count() > 0)
+    };
+    parts(rule, "transformations").count() == GRANTS.len() && GRANTS.into_iter().all(has)
+}
+
 fn permissions(rule: Node<'_, '_>) -> Permissions {
+    if grants_all_components(rule) {
+        return Permissions::ALL;
+    }
     let mut granted = Permissions::default();
     for element in parts(rule, "transformations") {
         let has = |name| named(element, (RULES, name)).next().is_some();

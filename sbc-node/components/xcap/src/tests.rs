@@ -65,6 +65,7 @@ fn rfc4825_6_urls_name_one_document_of_each_usage_below_any_root() {
         ("/xcap-root/pres-rules/users/sip%3Abob%40example.com/presrules", Usage::Rules),
         ("/org.openmobilealliance.pres-rules/users/sip:bob@example.com/pres-rules", Usage::Rules),
         ("https://h/a/b/resource-lists/users/sip:bob@example.com/index/%7E%7E/*", Usage::Lists),
+        ("/resource-lists/users/sip:bob@example.com/contacts-resource-list.xml", Usage::Lists),
     ] {
         let address = Address::parse(url).unwrap();
         assert_eq!((address.usage, address.user.as_deref()), (usage, Some("sip:bob@example.com")));
@@ -263,6 +264,19 @@ fn rfc5025_3_3_one_transformation_makes_all_others_necessary() {
     let rules = compiled(&(rule("", "allow", services) + &rule("", "allow", "")), "", 0).rules.0;
     let granted = Permissions { services: true, notes: true, ..Permissions::default() };
     assert_eq!([rules[0].permissions, rules[1].permissions], [granted, Permissions::default()]);
+}
+
+#[test]
+fn a_rule_for_all_components_shows_everything_unless_it_names_an_attribute() {
+    let all = "<p:provide-services><p:all-services/></p:provide-services>\
+        <p:provide-persons><p:all-persons/></p:provide-persons>\
+        <p:provide-devices><p:all-devices/></p:provide-devices>";
+    let granted = |more: &str| {
+        compiled(&rule("", "allow", &format!("{all}{more}")), "", 0).rules.0[0].permissions
+    };
+    assert_eq!(granted(""), Permissions::ALL);
+    let components = Permissions { services: true, person: true, ..Permissions::default() };
+    assert_eq!(granted("<p:provide-activities>false</p:provide-activities>"), components);
 }
 
 #[test]

@@ -54,9 +54,13 @@ impl Usage {
     }
 
     /// Whether this is a name of its one document. OMA's clients call the rules `pres-rules`, and Jitsi
-    /// `presrules`.
+    /// `presrules`. Bria calls the lists `contacts-resource-list.xml`.
     pub(crate) fn has_document(self, name: &str) -> bool {
-        name == "index" || (self == Usage::Rules && matches!(name, "pres-rules" | "presrules"))
+        match self {
+            Usage::Capabilities => name == "index",
+            Usage::Rules => matches!(name, "index" | "pres-rules" | "presrules"),
+            Usage::Lists => matches!(name, "index" | "contacts-resource-list.xml"),
+        }
     }
 
     pub(crate) fn media_type(self) -> &'static str {
