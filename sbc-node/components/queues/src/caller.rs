@@ -78,6 +78,7 @@ pub(crate) struct Caller {
     counts_from_ms: u64,
     admitted_by_ms: u64,
     next_position_ms: u64,
+    has_heard_position: bool,
     next_order_ms: u64,
     queue_known_ms: u64,
     /// The time since which its call has not been free.
@@ -101,6 +102,7 @@ impl Caller {
                 0
             },
             next_position_ms: now_ms + FIRST_POSITION_MS,
+            has_heard_position: false,
             next_order_ms: 0,
             queue_known_ms: now_ms,
             changing_since_ms: None,
@@ -367,12 +369,19 @@ impl Caller {
         queue: &Queue,
         ahead: usize,
     ) -> Option<QueueOrder> {
-        if !self.is_ready(now_ms) {
+        let is_ringing = matches!(self.step, Step::Rings { .. }) && self.wish.is_none();
+        if !self.is_ready(now_ms) && !is_ringing {
             self.next_position_ms = self.next_position_ms.max(now_ms + FIRST_POSITION_MS);
         }
-        if now_ms < self.next_position_ms || self.callback().is_some() {
+        let mut due_ms = self.next_position_ms;
+        // A caller that gets an agent at once hears its position only if that agent is slow to answer.
+        if is_ringing && !self.has_heard_position {
+            due_ms = due_ms.max(self.counts_from_ms.saturating_add(ms(queue.position_every)));
+        }
+        if now_ms < due_ms || self.callback().is_some() {
             return None;
         }
+        self.has_heard_position = true;
         self.next_position_ms = now_ms.saturating_add(ms(queue.position_every));
         let sound = queue.positions.get(ahead).or(queue.positions.last())?;
         Some(QueueOrder::Announce(sound.clone()))

@@ -285,8 +285,12 @@ impl Dispatcher {
             let Some(queue) = plan.queue(name).filter(|q| !q.positions.is_empty()) else {
                 continue;
             };
-            let line = table.line(name).filter(|place| table.claim_of(place.call).is_none());
-            for (ahead, place) in line.enumerate() {
+            let mut unserved = 0;
+            for place in table.line(name) {
+                // A caller whose agent rings is the next to be served, and is ahead of nobody.
+                let has_agent = table.claim_of(place.call).is_some();
+                let ahead = if has_agent { 0 } else { unserved };
+                unserved += usize::from(!has_agent);
                 let caller = calls.get_mut(&place.call).and_then(|local| local.caller.as_mut());
                 if let Some(order) = caller.and_then(|caller| caller.announce(now_ms, queue, ahead))
                 {

@@ -105,6 +105,24 @@ fn callers_hear_their_position() {
 }
 
 #[test]
+fn a_caller_hears_its_position_while_a_slow_agent_rings() {
+    let positions = vec!["next".into(), "later".into()];
+    let position_every = Duration::from_secs(5);
+    let mut c = with(Queue { positions, position_every, ..queue(&["100"]) });
+    let caller = c.caller("600");
+    c.responds(A100, 180);
+    c.wait_s(4);
+    c.assert_hears(&caller, Some("music"));
+    c.wait_s(2);
+    c.assert_hears(&caller, Some("next"));
+    c.sound_ends(&caller);
+    c.wait_s(5);
+    c.assert_hears(&caller, Some("next"));
+    c.takes(A100, &caller);
+    c.assert_hears(&caller, None);
+}
+
+#[test]
 fn an_agent_that_is_off_or_does_not_answer_is_paused_and_the_next_gets_the_caller() {
     let mut c = with(queue(&["103", "100", "101", "102"]));
     let caller = c.caller("600");
