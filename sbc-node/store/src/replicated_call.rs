@@ -6,6 +6,7 @@
 mod billing;
 mod charging_vector;
 mod early;
+mod leg_history;
 mod lost;
 mod queue;
 mod recording;
@@ -244,6 +245,7 @@ pub(crate) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
         sdp_remote: leg.sdp_remote.clone(),
         sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
         moving_seq: leg.moving_seq,
+        history: leg.history.as_deref().map(leg_history::to_wire),
         min_se: leg.min_se,
         ..dialog_out(&leg.dialog)
     }
@@ -272,6 +274,7 @@ pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
         sdp_remote: leg.sdp_remote,
         sdp_history: leg.sdp_history.map(sdp_history::history_in),
         moving_seq: leg.moving_seq,
+        history: leg.history.map(leg_history::from_wire).map(Box::new),
         min_se: leg.min_se,
     })
 }
@@ -508,6 +511,7 @@ pub(crate) mod tests {
                 sdp_remote,
                 sdp_history,
                 moving_seq,
+                history: moving_seq.map(|seq| leg_history::example(seq.into(), min_se.is_some())),
                 min_se,
             }
         }

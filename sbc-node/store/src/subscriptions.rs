@@ -146,6 +146,7 @@ mod tests {
             sdp_remote: None,
             sdp_history: None,
             moving_seq: None,
+            history: None,
             min_se: None,
         }
     }

@@ -13,10 +13,12 @@ use super::call::{
 use super::env::Cx;
 use super::offer_answer::Media;
 use crate::call_id::CallId;
+use crate::contract::AgentAssignment;
 use crate::contract::{EndCause, EndedBy, RecordingState};
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Play, Side};
 use crate::net::InterfaceId;
+use crate::queues::QueueOutcome;
 use crate::routing::Trunk;
 use crate::sip::{Message, Method};
 use crate::user_id::UserId;
@@ -217,6 +219,20 @@ impl<'a> CallView<'a> {
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub(crate) fn is_offer(self) -> bool {
         self.facts.billing().is_offer()
+    }
+
+    /// The queue that the party on a side serves as an agent, in this call or since before a transfer.
+    pub(crate) fn assignment(self, side: Side) -> Option<AgentAssignment> {
+        let own = self.facts.billing().queue.as_ref().and_then(|visit| {
+            let agent = match (visit.outcome, side) {
+                (QueueOutcome::Offer, Side::B) | (QueueOutcome::CalledBack, Side::A) => {
+                    visit.agent.clone()?
+                }
+                _ => return None,
+            };
+            Some(AgentAssignment { queue: visit.queue.clone(), agent })
+        });
+        own.or_else(|| self.leg(side)?.history.as_ref()?.assignment.clone())
     }
 
     /// The ring group whose members are being called.

@@ -318,6 +318,22 @@ pub struct ReplicatedFork {
     pub is_callee_unaware: bool,
 }
 
+/// What a leg keeps from the calls that it was part of before a transfer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LegHistory {
+    /// How long its dialog had been up when the present call was answered. This counts against `max-duration`.
+    pub connected_ms: u64,
+    /// Set if its party has joined the conversation as the agent of a queue.
+    pub assignment: Option<AgentAssignment>,
+}
+
+/// An agent, and the queue whose caller it serves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgentAssignment {
+    pub queue: crate::queues::Address,
+    pub agent: crate::queues::Address,
+}
+
 /// One leg: a confirmed dialog (RFC 3261 §12) and the path to its peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedLeg {
@@ -357,6 +373,8 @@ pub struct ReplicatedLeg {
     pub sdp_history: Option<SdpHistory>,
     /// CSeq of our INVITE from a fixed address whose 2xx may lack its ACK.
     pub moving_seq: Option<u32>,
+    /// `None` before the leg's first transfer, and in records of earlier releases.
+    pub history: Option<Box<LegHistory>>,
 }
 
 /// A negotiated session timer (RFC 4028).

@@ -125,6 +125,8 @@ pub(crate) struct Leg {
     pub(crate) media_security: Option<MediaSecurity>,
     /// Leads the peer's requests to this shard, if our tag has the hint of another call.
     pub(crate) detour: Option<Arc<MovedDialog>>,
+    /// `None` unless the leg has come into its call by a transfer.
+    pub(crate) history: Option<Box<crate::contract::LegHistory>>,
 }
 
 /// The search for a new flow to a peer whose connection is lost.
@@ -190,6 +192,7 @@ impl Leg {
             origin: Some(hop.target.addr.ip()),
             group: 0,
             media_security: None,
+            history: None,
             detour: None,
         }
     }

@@ -24,7 +24,7 @@ impl Call {
         };
         // This may be the only record of the call, so it has the duration limit already.
         let limit = duration_limit(cx, &self.a, &b);
-        self.facts.duration_limited(limit.map(|limit| unix_ms_in(cx, limit)));
+        self.facts.duration_limited(limit.map(|limit| later_by(cx.unix_ms(), limit)));
         let leg = ReplicatedLeg {
             moving_seq: unseen_ok(cx, &b, answered.owed_ack()),
             ..leg_record(cx, &b)
@@ -133,7 +133,7 @@ impl Call {
 }
 
 impl Established {
-    /// Starts the timer of the call duration limit.
+    /// Starts the timer of the call duration limit, or corrects it after a leg has changed.
     pub(super) fn limit_duration(
         &mut self,
         cx: &mut Cx<'_>,
@@ -142,17 +142,27 @@ impl Established {
         facts: &mut Facts,
     ) {
         let Some(limit) = duration_limit(cx, a, &self.b) else { return };
-        facts.duration_limited(Some(unix_ms_in(cx, limit)));
-        self.duration = Some(cx.arm(cx.now + limit, key, CallTimer::Duration));
+        let now_ms = cx.unix_ms();
+        let ends_by_ms = later_by(facts.answered_ms().unwrap_or(now_ms), limit);
+        facts.duration_limited(Some(ends_by_ms));
+        let left = Duration::from_millis(ends_by_ms.saturating_sub(now_ms));
+        cx.disarm(&mut self.duration);
+        self.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
     }
 }
 
-/// The call duration limit: the least of the node's and both trunks'.
+/// How long a call may last from its answer. The limits of the node and of a leg's trunk cover the leg's
+/// whole dialog, so the time before a transfer counts too, such as the wait in a queue.
 fn duration_limit(cx: &Cx<'_>, a: &Leg, b: &Leg) -> Option<Duration> {
-    let of_trunks = [a, b].map(|leg| leg.trunk.config.max_duration);
-    of_trunks.into_iter().chain([cx.env.config.calls.max_duration]).flatten().min()
+    let left_for = |leg: &Leg| {
+        let limits = [leg.trunk.config.max_duration, cx.env.config.calls.max_duration];
+        let limit = limits.into_iter().flatten().min()?;
+        let used_ms = leg.history.as_ref().map_or(0, |history| history.connected_ms);
+        Some(limit.saturating_sub(Duration::from_millis(used_ms)))
+    };
+    [a, b].into_iter().filter_map(left_for).min()
 }
 
-fn unix_ms_in(cx: &Cx<'_>, time: Duration) -> u64 {
-    cx.unix_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+fn later_by(unix_ms: u64, time: Duration) -> u64 {
+    unix_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }

@@ -278,8 +278,9 @@ impl Call {
         // Both legs were admitted when their calls began, so no limit refuses them now.
         let source = cx.env.routing.admit(cx.now, &self.a.trunk, true).ok();
         let target = cx.env.routing.carry_on(cx.now, &up.b.trunk);
-        let Billing { user, number, .. } = self.facts.billing();
-        let caller = permission::count(cx, user.as_deref(), number);
+        let billing = self.facts.billing();
+        let user = permission::counted_user(cx, billing, &up.b);
+        let caller = permission::count(cx, user, &billing.number);
         let picker = permission::count_picker(cx, self.facts.billing(), &up.b);
         self.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
         cx.env.stats.attempts += 1;

@@ -33,8 +33,8 @@ use crate::b2bua::view::CallView;
 use crate::b2bua::waiting::held::{dialled_by, held_call};
 use crate::b2bua::waiting::ringing::{longest_ringing, parked_in, ringing_fork};
 use crate::contract::{
-    EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, PickupTarget, ResolveId,
-    ShardAddress,
+    AgentAssignment, EndCause, EndedBy, LegHistory, PickupClaim, PickupMessage, PickupStep,
+    PickupTarget, ResolveId, ShardAddress,
 };
 use crate::media::Side;
 use crate::net::Flow;
@@ -88,8 +88,8 @@ impl CallTable {
         if is_parked {
             key = self.unpark(cx, key, &claim.query.picker).ok_or(PickupStep::GONE)?;
         }
-        let result =
-            self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, (caller, false)));
+        let result = self
+            .with(cx, key, |call, cx| connect(call, cx, reply_to, claim, (caller, false), None));
         let result = result.unwrap_or(Err(PickupStep::GONE));
         if is_parked && result.is_err() {
             self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
@@ -112,6 +112,7 @@ impl CallTable {
         let shown = call.identity(side.other()).shown.as_deref();
         let names = (shown.unwrap_or(&leg.dialog.local).into(), call.is_private(side));
         let held = call.key;
+        let assignment = call.assignment(side);
         let dialled = dialled_by(cx, call, &claim.query);
         let begun = self.with(cx, held, |call, cx| {
             call.may_be_controlled(cx)?;
@@ -130,7 +131,7 @@ impl CallTable {
         lines.predecessors.push(holder);
         lines.dialled = dialled;
         let result = self.with(cx, key, |call, cx| {
-            connect(call, cx, reply_to, claim, names)?;
+            connect(call, cx, reply_to, claim, names, assignment)?;
             call.account().fraud_entries.extend(continued);
             Ok(())
         });
@@ -172,7 +173,7 @@ struct Picker {
 }
 
 /// Answers a call by the picker. `caller` is the name that the picker is shown. With `is_private`, the
-/// caller does not learn the picker's.
+/// caller does not learn the picker's. `assignment` is set if an agent continues a call of its queue.
 ///
 /// # Errors
 /// The status for the picker. The call rings on, unless the relay fails after its phones were
@@ -183,8 +184,12 @@ fn connect(
     reply_to: (ShardAddress, ResolveId),
     claim: &PickupClaim,
     (caller, is_private): (Arc<str>, bool),
+    assignment: Option<AgentAssignment>,
 ) -> Result<(), u16> {
     let mut picker = Picker::new(cx, call.view(), claim, caller).ok_or(503u16)?;
+    if assignment.is_some() {
+        picker.leg.history = Some(Box::new(LegHistory { connected_ms: 0, assignment }));
+    }
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
     plan.check(cx).map_err(|failure| failure.status)?;
     let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };

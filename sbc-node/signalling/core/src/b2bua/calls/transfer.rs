@@ -24,7 +24,7 @@ use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::b2bua::view::CallViews;
 use crate::contract::{
-    Billing, DialogName, EndCause, EndedBy, Input, Record, Replaced, ReplicatedEnd,
+    Billing, DialogName, EndCause, EndedBy, Input, LegHistory, Record, Replaced, ReplicatedEnd,
     ReplicatedStreamSide,
 };
 use crate::dialog::Dialog;
@@ -106,7 +106,8 @@ impl Call {
             return None;
         }
         let transferee = self.phase.transfer()?.by.other();
-        let leg = self.view().leg(transferee)?.clone();
+        let mut leg = self.view().leg(transferee)?.clone();
+        leg.history = self.history_of(transferee, target_answered_ms.unwrap_or(cx.unix_ms()));
         let streams = stream_records(self.view(), cx, self.replica.revision());
         let streams = streams.into_iter().map(|stream| match transferee {
             Side::A => stream.a,
@@ -138,6 +139,18 @@ impl Call {
         Some(HandedOver { moving, recording, record })
     }
 
+    /// What the leg of a side takes into a call that is answered at `next_answered_ms`.
+    fn history_of(&self, side: Side, next_answered_ms: u64) -> Option<Box<LegHistory>> {
+        // The party that inherits a place in a queue does not inherit the time spent there.
+        let leg = self.view().leg(side).filter(|leg| !leg.trunk.config.is_waiting_room())?;
+        let before_ms = leg.history.as_ref().map_or(0, |history| history.connected_ms);
+        let here_ms = next_answered_ms.saturating_sub(self.facts.answered_ms()?);
+        Some(Box::new(LegHistory {
+            connected_ms: before_ms.saturating_add(here_ms),
+            assignment: self.view().assignment(side),
+        }))
+    }
+
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, by: CallKey, handed: HandedOver) {
         let Moving { mut leg, identity, streams, .. } = handed.moving;
@@ -147,6 +160,10 @@ impl Call {
         let before = leg.sdp.clone();
         connect(&mut leg.sdp, std::mem::take(&mut self.a.sdp));
         self.a = Leg { moved: true, ..leg };
+        let key = self.key();
+        if let Phase::Up(up) = &mut self.phase {
+            up.limit_duration(cx, key, &self.a, &mut self.facts);
+        }
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
         self.a.sdp.keep_version_of(&before);
         self.media.let_transferee_hear(cx);

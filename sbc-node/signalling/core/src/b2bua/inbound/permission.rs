@@ -192,7 +192,20 @@ pub(crate) fn count(cx: &Cx<'_>, user: Option<&str>, number: &str) -> Option<Per
     cx.env.routing.admit_call(cx.now, &caller(cx, user, number), true, &mut Claims::default()).ok()
 }
 
-/// The same for the user that has picked a call up, if leg `b` is such a user's.
+/// Whether an address is that of a park slot.
+pub(crate) fn is_slot(cx: &Cx<'_>, user: &UserId) -> bool {
+    queue_plan(cx).and_then(|plan| plan.queue(user.aor())).is_some_and(|queue| queue.is_slot)
+}
+
+/// The user in whose limits a call with leg `b` counts. A parked call does not count for the user that has parked it.
+pub(crate) fn counted_user<'a>(cx: &Cx<'_>, billing: &'a Billing, b: &Leg) -> Option<&'a str> {
+    let is_parked = billing.transfer_of.is_some()
+        && b.trunk.config.is_waiting_room()
+        && b.user.as_ref().is_some_and(|room| is_slot(cx, room));
+    if is_parked { None } else { billing.user.as_deref() }
+}
+
+/// Like [`count`], for the user that has picked a call up, if leg `b` is such a user's.
 pub(crate) fn count_picker(cx: &Cx<'_>, billing: &Billing, b: &Leg) -> Option<Permit> {
     let picker = b.user.as_ref().filter(|_| billing.is_picked_up)?;
     count(cx, Some(picker.aor()), "")

@@ -56,6 +56,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_remote: theirs.cloned(),
         sdp_history: Some(leg.sdp.history_record()),
         moving_seq: leg.dialog.moving_seq().or(unseen_ok(cx, leg, leg.dialog.owed_ack())),
+        history: leg.history.clone(),
     }
 }
 
@@ -90,6 +91,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
         sdp: Negotiation::restored(record).with_peer_of(&trunk.config),
         group: record.group,
         origin: None,
+        history: record.history.clone(),
         recovery: FlowRecovery { last_seq: Some(0), ..FlowRecovery::default() },
         ..Leg::new(trunk, dialog, PeerPath { interface, target, flow: None, lost })
     })

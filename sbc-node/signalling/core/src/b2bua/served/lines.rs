@@ -11,7 +11,7 @@ use crate::lines::{AppearanceState, LineCall, LineReport, LineUse, OtherParty};
 use crate::media::Side;
 use crate::presence::appearance_in;
 use crate::sip::value::FromValue;
-use crate::sip::{Message, NameAddr};
+use crate::sip::{Message, Method, NameAddr};
 use crate::user_id::UserId;
 
 /// The bounds of the other party in a row. A longer name is cut, and a longer URI left out.
@@ -27,6 +27,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let is_known = known.is_some();
     let mut lines = known.unwrap_or_default();
     note_replaced(cx, call, &mut lines);
+    note_answers(call, &mut lines);
     note_resumed(call, &mut lines);
     let uses = uses(cx, call, &lines);
     if uses != lines.reported {
@@ -36,6 +37,31 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     if is_known || !lines.reported.is_empty() || !lines.predecessors.is_empty() {
         cx.users.lines.insert(call.key, lines);
     }
+}
+
+/// A phone with a music server holds by a re-INVITE without SDP, and answers `sendonly` in its ACK (RFC 7088 §2.1).
+fn note_answers(call: CallView<'_>, lines: &mut CallLines) {
+    if call.is_changing() || call.has_open_offer() {
+        return;
+    }
+    for side in Side::BOTH {
+        let Some(hold) = lines.possible_holds[slot(side)].take() else { continue };
+        let Some((ours, theirs)) = call.leg(side).map(|leg| leg.sdp.in_force()) else { continue };
+        // If our own offer does not receive, the phone may only be answering the other party's hold.
+        if ours.is_some_and(|sdp| receives(sdp)) && theirs.is_some_and(|sdp| !receives(sdp)) {
+            lines.holds[slot(side)] = Some(hold);
+        }
+    }
+}
+
+fn receives(sdp: &[u8]) -> bool {
+    audio_direction(sdp).is_none_or(|direction| direction.receives())
+}
+
+/// Whether a transfer has moved a leg into this call, and its phone has yet to answer the re-INVITE. Until then
+/// the leg has the SDP that was offered to the target in its name, which says nothing about a hold.
+fn is_joining(call: CallView<'_>, leg: &Leg) -> bool {
+    leg.history.is_some() && call.phase.up().is_some_and(|up| up.joining.is_some())
 }
 
 /// A hold also ends without an offer of the phone: by a refusal, or by an answer in an ACK.
@@ -123,7 +149,8 @@ fn use_of_leg(cx: &Cx<'_>, call: CallView<'_>, side: Side, lines: &CallLines) ->
         Side::B => used.succeeds = [&lines.predecessors[..], &[ringing(call.key.id)]].concat(),
     }
     if call.progress() != Progress::Calling {
-        used.state = connected_state(leg, lines.holds[slot(side)]);
+        let state = connected_state(leg, lines.holds[slot(side)]);
+        used.state = if is_joining(call, leg) { None } else { state };
         if presence.policy().show_parties {
             used.party = other_party(call, side, leg);
         }
@@ -165,23 +192,30 @@ pub(crate) fn note_offer(cx: &mut Cx<'_>, call: CallView<'_>, side: Side, reques
     else {
         return;
     };
-    let (Some(leg), Some(offer)) = (call.leg(side), body::sdp(request)) else { return };
+    let Some(leg) = call.leg(side) else { return };
     let holder = holder_of(presence, leg);
     let Some(used) = lines.reported.iter().find(|used| used.holder == holder) else { return };
     let before = used.state.or_else(|| Some(presence.appearance_of(&used.line, holder)?.state));
     let was_private = before == Some(AppearanceState::HeldPrivate);
+    let state = appearance_in(request).and_then(|entry| entry.appearance_state());
+    let is_private =
+        state.as_ref().map_or(was_private, |state| state.eq_ignore_ascii_case("held-private"));
+    let Some(offer) = body::sdp(request) else {
+        if request.method() == Some(&Method::Invite) {
+            lines.possible_holds[slot(side)] = Some(Hold { is_private, is_withdrawn: false });
+        }
+        return;
+    };
     let hold = &mut lines.holds[slot(side)];
-    if audio_direction(&offer).is_none_or(|direction| direction.receives()) {
+    if receives(&offer) {
         if before.is_some_and(AppearanceState::is_held) {
             *hold = Some(Hold { is_private: was_private, is_withdrawn: true });
         }
         return;
     }
-    let state = appearance_in(request).and_then(|entry| entry.appearance_state());
     // A session refresh repeats the SDP, which may be the answer to the other party's hold.
     if state.is_none() && leg.sdp.remote() == Some(&offer) {
         return;
     }
-    let is_private = state.map_or(was_private, |state| state.eq_ignore_ascii_case("held-private"));
     *hold = Some(Hold { is_private, is_withdrawn: false });
 }

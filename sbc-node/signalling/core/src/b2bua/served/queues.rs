@@ -206,6 +206,15 @@ fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)>
         let agent = visit.agent.as_ref().and_then(|agent| config.queues.watched(agent));
         parties.extend(agent.map(|agent| (agent.clone(), part)));
     }
+    // An agent goes on serving its queue after a transfer by the caller, or at another phone of its line.
+    for leg in [call.a].into_iter().chain(call.leg(Side::B)).filter(|_| is_answered) {
+        if let Some(assignment) = leg.history.as_ref().and_then(|it| it.assignment.as_ref())
+            && let Some(agent) = config.queues.watched(&assignment.agent)
+            && parties.iter().all(|(known, _)| known != agent)
+        {
+            parties.push((agent.clone(), Part::Serves(assignment.queue.clone())));
+        }
+    }
     let called = call.invitations().map(|invitation| invitation.leg);
     let legs = [call.a].into_iter().chain(call.leg(Side::B)).chain(called);
     for user in legs.filter_map(|leg: &Leg| leg.user.as_ref()) {

@@ -325,7 +325,7 @@ impl Search {
                 Redirection::Contact(contact) => contact,
             };
             let entered = match self.clear(cx, account, source, &mut contact) {
-                Ok(Some(cleared)) => match self.claim(cx, account, &contact, &cleared.plan) {
+                Ok(Some(cleared)) => match self.claim(cx, account, &contact, &cleared) {
                     Claimed::Decided => self.enter(cx, account, &contact, cleared),
                     Claimed::Detour => {
                         self.redirections.left.push(Redirection::Contact(contact));
@@ -370,10 +370,13 @@ impl Search {
         cx: &Cx<'_>,
         account: &mut CallAccount<'_>,
         contact: &Contact,
-        plan: &Plan,
+        Cleared { invite, plan, .. }: &Cleared,
     ) -> Claimed {
         account.permits.iter_mut().for_each(Permit::leave_prefixes);
-        let caller = permission::forwarder(cx, contact.forwarder.as_ref(), plan);
+        let mut caller = permission::forwarder(cx, contact.forwarder.as_ref(), plan);
+        if parks(cx, contact, invite, plan) {
+            caller.user = None;
+        }
         cx.env.routing.claim_call(cx.now, &caller, plan, &mut self.claims)
     }
 
@@ -394,13 +397,16 @@ impl Search {
             self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
         }
-        let caller = permission::forwarder(cx, contact.forwarder.as_ref(), &plan);
+        let mut caller = permission::forwarder(cx, contact.forwarder.as_ref(), &plan);
         let user = match caller.user {
             Some(user) => Some(user.to_ascii_lowercase().into()),
             // The trunk that has the number pays for its fallback.
             None if contact.fallback_of.is_some() => None,
             None => self.redirections.replace_fraud_entry(cx, account),
         };
+        if parks(cx, contact, &invite, &plan) {
+            caller.user = None;
+        }
         let charged = user.as_deref().unwrap_or(by.trunk().name());
         let (permit, fraud_entry) =
             permission::admit(cx, &caller, charged, &plan, &mut self.claims)?;
@@ -471,6 +477,15 @@ impl Redirections {
             entry.withdraw(cx);
         }
     }
+}
+
+/// Whether a transfer leads into a park slot and nowhere else. The call then does not count in the limits of the
+/// user that parks it, who could otherwise not dial the slot to take it back.
+fn parks(cx: &Cx<'_>, contact: &Contact, invite: &Message, plan: &Plan) -> bool {
+    let is_slot = |hop| {
+        super::users::callee(cx, invite, plan, hop).is_some_and(|to| permission::is_slot(cx, &to))
+    };
+    contact.way.is_transfer() && plan.fallback.is_none() && plan.targets.iter().all(is_slot)
 }
 
 /// The refusal of a contact for the CDR. That of a transfer has the target as its dialled number already.

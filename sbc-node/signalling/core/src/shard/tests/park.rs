@@ -1,9 +1,13 @@
 //! Call park: into a slot by a transfer, and out of it by a call or by ringing back.
 
+use std::time::Duration;
+
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
+use crate::guard::OverLimit;
 use crate::queues::{Queue, QueueOutcome};
+use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::Message;
 
 fn with_slot(fallback: Option<&str>) -> Centre {
@@ -95,4 +99,65 @@ fn the_fallback_gets_a_call_that_its_parker_does_not_take() {
     c.responds(A100, 486);
     c.wait_s(1);
     c.takes(A102, &caller);
+}
+
+fn two_slots() -> Services {
+    let queues = ["701", "702"].map(|name| (name, Queue::slot("music".into())));
+    Services { queues: queues.into(), address_group: 1, ..Services::default() }
+}
+
+#[test]
+fn parked_calls_do_not_count_in_the_limit_of_their_parker() {
+    for is_moved in [false, true] {
+        let mut settings = hoster();
+        settings.admission.callers.push(CallerLimit {
+            name: "each".into(),
+            by: CallsBy::User(Vec::new()),
+            limits: CallLimits { max_calls: Some(1), max_cps: None },
+            over: OverLimit::Forbidden,
+            retry_after_s: 1,
+        });
+        let mut c = Centre::begin_with(settings, two_slots());
+        assert!(parks(&mut c, A100).1.contains(" 200 "));
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A100, "701"), Some(200), "{}", c.h.w.ladder);
+        // The call that she has taken back counts.
+        assert_eq!(c.dials(A100, "101"), Some(403));
+    }
+}
+
+#[test]
+fn max_duration_covers_the_whole_dialog_of_its_trunk() {
+    for is_moved in [false, true] {
+        let mut settings = hoster();
+        settings.pbx.max_duration = Some(Duration::from_secs(60));
+        let mut c = Centre::begin_with(settings, two_slots());
+        let (caller, _) = parks(&mut c, A100);
+        c.wait_s(20);
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A101, "701"), Some(200));
+        let answered_ms = c.h.w.cdrs.iter().filter_map(|cdr| cdr.answered_ms).min().unwrap();
+        c.wait_s((answered_ms + 59_000 - c.now_ms()) / 1_000);
+        assert!(c.got(Who::A, &caller, "BYE").is_empty());
+        c.wait_s(2);
+        assert!(!c.got(Who::A, &caller, "BYE").is_empty(), "{}", c.h.w.ladder);
+    }
+}
+
+#[test]
+fn max_duration_of_a_trunk_does_not_count_the_time_of_another_leg() {
+    let mut settings = hoster();
+    settings.one.max_duration = Some(Duration::from_secs(60));
+    let mut c = Centre::begin_with(settings, two_slots());
+    let (caller, _) = parks(&mut c, A100);
+    c.wait_s(40);
+    assert_eq!(c.dials(A101, "701"), Some(200));
+    c.wait_s(55);
+    assert!(c.got(Who::A, &caller, "BYE").is_empty());
+    c.wait_s(6);
+    assert!(!c.got(Who::A, &caller, "BYE").is_empty());
 }

@@ -9,7 +9,7 @@ use super::hoster::*;
 use super::world::*;
 use crate::contract::{AdoptMode, Input};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
-use crate::queues::{RingGroup, RingOrder};
+use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::value::{CallInfo, FromValue};
@@ -652,4 +652,40 @@ fn the_key_of_an_intercom_call_does_not_reach_the_other_phone() {
     let invite = o.c.invite(A101);
     let entries: Vec<_> = invite.values(HeaderName::CallInfo).collect();
     assert_eq!(entries, ["<sip:a.example>;answer-after=0"]);
+}
+
+#[test]
+fn a_held_key_stays_held_while_the_other_party_transfers() {
+    let mut settings = hoster();
+    settings.pbx.transfers = crate::routing::Transfers::CarryOut;
+    let mut o = Office::with(settings, Services::default());
+    let [mut own, mut far] = o.calls_out(FRONT, "");
+    o.offers(&mut own, &key(1, ""), "sendonly");
+    o.says(&mut far, "REFER", "Refer-To: <sip:+4930111101@a.example>\n");
+    // The phone of the line gets its re-INVITE, and has not answered it yet.
+    let target = o.c.invite(A101);
+    o.c.h.w.answer(A101.who(), &target, 200, "phone", &sdp(SDP_B));
+    let reinvite = o.c.got(FRONT, own.call_id(), "INVITE").pop().unwrap();
+    o.c.h.w.answer(FRONT, &reinvite, 200, "", &offer(SDP_B, "sendonly"));
+    o.settle();
+    assert!(o.has_bye(&far), "{}", o.c.h.w.ladder);
+    o.assert_lights(&["1 held"]);
+    assert_eq!(o.takes(BACK, 1).status(), Some(200));
+}
+
+#[test]
+fn an_agent_that_takes_its_call_at_the_other_phone_has_wrap_up_after_the_talk() {
+    let wrap_up = std::time::Duration::from_secs(6);
+    let queue = Queue { wrap_up, ..Queue::new("music".into(), addresses(&["100"])) };
+    let services = Services { queues: vec![("600", queue)], ..Services::default() };
+    let mut o = Office::with(hoster(), services);
+    let caller = o.c.caller("600");
+    let mut own = o.responds(FRONT, 200);
+    o.c.wait_s(1);
+    o.offers(&mut own, &key(1, ""), "sendonly");
+    assert_eq!(o.takes(BACK, 1).status(), Some(200), "{}", o.c.h.w.ladder);
+    o.c.wait_s(10);
+    o.c.hangs_up(&caller);
+    o.c.wait_s(4);
+    assert_eq!(o.c.state(A100), sbc_queues::AgentState::WrapUp);
 }

@@ -98,6 +98,8 @@ enum Reason {
     CallGoesOn,
     /// The call takes the place of one that the owner's limit counts.
     CountedAlready,
+    /// A parked call does not count for its parker, who has to be able to dial the slot.
+    Parked,
     /// The operator's script has chosen the target.
     ScriptDecides,
     /// The SBC makes no call: the other side does, or a later caller.
@@ -261,6 +263,8 @@ rows! {
     ];
     Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
     Park as Transfer => User, park, [
+        (Parked, OWN_LIMITS),
+        (Parked, &[Count, Takeover]),
         (NothingRings, &[RingTimeout]),
         (Inside, &[TrunkLimit]),
         (NotForEmergencies, EMERGENCIES),
