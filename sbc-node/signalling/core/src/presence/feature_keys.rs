@@ -191,22 +191,31 @@ fn target_of(text: &str) -> Option<Box<str>> {
     UserSettings::is_target(&target).then(|| target.into())
 }
 
-/// The keys that the watcher has not seen as they are. Several are the parts of one body.
+/// The keys that the watcher has not seen as they are. Several are the parts of one body, but over UDP
+/// each gets its own NOTIFY, because together they exceed a datagram.
 pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
     let settings = subject.resource.settings.clone().unwrap_or_default();
     let device = subject.view.name.rsplit_once('@').map_or("", |(user, _)| user);
     let mut state = Vec::new();
     let mut news = Vec::new();
+    // No NOTIFY follows the one that ends a subscription.
+    let is_split =
+        subject.watcher.is_some_and(|it| !it.way.flow.transport.is_reliable() && it.ends.is_none());
+    let mut has_more = false;
     for key in Key::ALL {
         let body = key.write(device, &settings);
         let part = (Arc::from(key.name()), fingerprint(&body));
         if subject.notified().is_none_or(|known| !known.contains(&part)) {
+            if is_split && !news.is_empty() {
+                has_more = true;
+                continue;
+            }
             news.push(body);
         }
         state.push(part);
     }
     if let [body] = &*news {
-        return Composed::new(TYPE, body.clone(), state.into());
+        return Composed { has_more, ..Composed::new(TYPE, body.clone(), state.into()) };
     }
     let head =
         |body: &String| format!("Content-Type: {TYPE}\r\nContent-Length: {}\r\n", body.len());

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::notifier::NotifyResult;
+use super::delivery::{NotifyResult, retry_delay};
 use super::{Due, Presence, PresenceReply, StoredMessage, Value};
 use crate::sip::{HeaderName, Message};
 
@@ -21,6 +21,17 @@ pub(super) struct Inbox {
     waiting: VecDeque<Waits>,
     /// The phones to which a message is on its way.
     underway: Vec<u64>,
+    /// The phones that have answered 500 or 503.
+    retries: Vec<Retry>,
+}
+
+/// The repetition of a message for a phone that could not take it.
+#[derive(Debug)]
+struct Retry {
+    phone: u64,
+    count: u8,
+    /// The phone gets no message before this time, so that its messages keep their order.
+    at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -29,6 +40,8 @@ struct Waits {
     id: u64,
     until: Instant,
     kept: StoredMessage,
+    /// The phones that get later messages first. They get this one again after the next REGISTER.
+    skipped_for: Vec<u64>,
 }
 
 impl Waits {
@@ -98,7 +111,7 @@ impl Presence {
         // The messages of one millisecond keep their order. The salt keeps those of two nodes apart.
         let last_id = self.waiting(aor).last().map_or(0, |waits| waits.id);
         let id = last_id.max(sent_ms << 16).saturating_add(1 + (salt & 0xffff));
-        let waits = Waits { id, until: now + life, kept };
+        let waits = Waits { id, until: now + life, kept, skipped_for: Vec::new() };
         let bytes = waits.bytes();
         let aor = self.name_of(aor);
         if bytes <= policy.bytes {
@@ -162,6 +175,9 @@ impl Presence {
 
     /// A phone of the user has registered: it gets the messages that wait.
     pub fn deliver(&mut self, aor: &str) {
+        if let Some(resource) = self.resources.get_mut(aor) {
+            resource.inbox.waiting.iter_mut().for_each(|waits| waits.skipped_for.clear());
+        }
         if self.waiting(aor).next().is_some() {
             self.due.push_back(Due::Deliver(self.name_of(aor)));
         }
@@ -170,6 +186,7 @@ impl Presence {
     /// Addresses the messages of a user to the phones that it has now, awake or not.
     pub fn address_messages(&mut self, aor: &Arc<str>, phones: &[u64]) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
+        resource.inbox.retries.retain(|retry| phones.contains(&retry.phone));
         for Waits { kept, .. } in &mut resource.inbox.waiting {
             match kept.is_seen {
                 true => kept.awaited.retain(|phone| phones.contains(phone)),
@@ -183,16 +200,19 @@ impl Presence {
     /// result to [`Presence::delivered`].
     pub fn next_message(&mut self, aor: &str, phone: u64) -> Option<Delivery> {
         let inbox = &mut self.resources.get_mut(aor)?.inbox;
-        if inbox.underway.contains(&phone) {
+        let is_paused = inbox.retries.iter().any(|it| it.phone == phone && it.at.is_some());
+        if is_paused || inbox.underway.contains(&phone) {
             return None;
         }
-        let next = inbox.waiting.iter().find(|waits| waits.kept.awaited.contains(&phone))?;
+        let next = inbox.waiting.iter().find(|waits| {
+            waits.kept.awaited.contains(&phone) && !waits.skipped_for.contains(&phone)
+        })?;
         inbox.underway.push(phone);
         Some(Delivery { id: next.id, message: next.kept.clone() })
     }
 
-    /// Handles the result of a delivery. Returns whether the phone has accepted the message or refused
-    /// it for good, so that the next one may follow. Otherwise it waits until the phone registers.
+    /// Handles the result of a delivery. Returns whether the phone's next message may follow. Otherwise
+    /// this one waits for its retry, or until the phone registers.
     pub fn delivered(
         &mut self,
         now: Instant,
@@ -200,10 +220,30 @@ impl Presence {
         (id, phone): (u64, u64),
         outcome: NotifyResult,
     ) -> bool {
-        if let Some(resource) = self.resources.get_mut(&**aor) {
-            resource.inbox.underway.retain(|other| *other != phone);
+        let mut retries = 0;
+        if let Some(inbox) = self.resources.get_mut(&**aor).map(|resource| &mut resource.inbox) {
+            inbox.underway.retain(|other| *other != phone);
+            if let Some(at) = inbox.retries.iter().position(|retry| retry.phone == phone) {
+                retries = inbox.retries.swap_remove(at).count;
+            }
         }
         match outcome {
+            NotifyResult::Busy(retry_after) => {
+                let Some(delay) = retry_delay(retries, retry_after) else {
+                    self.skip_message(aor, id, phone);
+                    return true;
+                };
+                if let Some(resource) = self.resources.get_mut(&**aor) {
+                    let retry = Retry { phone, count: retries + 1, at: Some(now + delay) };
+                    resource.inbox.retries.push(retry);
+                    self.expires_at(now + delay, aor);
+                }
+                return false;
+            }
+            NotifyResult::FragmentsLost => {
+                self.skip_message(aor, id, phone);
+                return true;
+            }
             NotifyResult::Answered(200..=299) => self.stats.messages_delivered += 1,
             // The phone cannot accept this message, now or later.
             NotifyResult::Answered(400 | 405 | 406 | 413 | 415 | 488 | 493 | 501 | 513 | 606) => {
@@ -228,6 +268,26 @@ impl Presence {
         }
         self.delete_finished(aor);
         true
+    }
+
+    /// Lets the later messages for a phone overtake one that does not reach it.
+    fn skip_message(&mut self, aor: &str, id: u64, phone: u64) {
+        let Some(resource) = self.resources.get_mut(aor) else { return };
+        if let Some(waits) = resource.inbox.waiting.iter_mut().find(|waits| waits.id == id) {
+            waits.skipped_for.push(phone);
+        }
+    }
+
+    /// Resumes the delivery to the phones whose wait after a 500 or 503 is over.
+    pub(super) fn retry_messages(&mut self, now: Instant, aor: &Arc<str>) {
+        let Some(resource) = self.resources.get_mut(&**aor) else { return };
+        let mut is_due = false;
+        for retry in &mut resource.inbox.retries {
+            is_due |= retry.at.take_if(|at| *at <= now).is_some();
+        }
+        if is_due {
+            self.due.push_back(Due::Deliver(aor.clone()));
+        }
     }
 
     /// Deletes the messages that no phone lacks any more.
@@ -313,7 +373,7 @@ impl Presence {
             }
             let until = self.instant(kept.until_ms);
             if until > now {
-                self.put(aor, Waits { id, until, kept: *kept });
+                self.put(aor, Waits { id, until, kept: *kept, skipped_for: Vec::new() });
             }
         }
         self.delete_finished(aor);

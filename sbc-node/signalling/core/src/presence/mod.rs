@@ -15,6 +15,7 @@
 //! | `package.rs` | the event packages, and the rules of each |
 //! | `watchers.rs`, `packed_dialog.rs` | the table of subscriptions |
 //! | `subscription.rs`, `notifier.rs` | their lifetimes, and their NOTIFYs |
+//! | `delivery.rs` | the size and the retries of NOTIFYs and stored messages |
 //! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
 //! | `revocation.rs` | their end after a new password, a lock or a removal |
 //! | `view.rs` | the names and addresses that a watcher may see |
@@ -34,6 +35,7 @@
 mod appearances;
 mod authorization;
 mod calls;
+mod delivery;
 mod dialog_info;
 mod feature_keys;
 mod inbox;
@@ -68,12 +70,13 @@ use hashbrown::HashMap;
 
 pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
 pub use authorization::RuleChanges;
+pub use delivery::{FRAGMENTS_TIMEOUT, NotifyResult};
 pub use dialog_info::{CallPhase, UserCall};
 pub use feature_keys::KeyChange;
 pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;
-pub use notifier::{Notify, NotifyResult, WatcherKey};
+pub use notifier::{Notify, WatcherKey};
 pub use package::{Audience, Package};
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
@@ -152,6 +155,8 @@ pub enum Due {
     UnsolicitedMwi {
         aor: Box<str>,
         only: Option<Box<Flow>>,
+        /// How often that phone has refused it with 500 or 503.
+        retries: u8,
     },
     /// Look up the phones of a user, and pass them to [`Presence::announce`].
     FindPhones {
@@ -453,8 +458,10 @@ impl Presence {
     fn expire(&mut self, now: Instant, aor: &Arc<str>) {
         self.expire_publications(now, aor);
         self.expire_messages(now, aor);
+        self.retry_messages(now, aor);
         self.expire_calls(now, aor);
         self.expire_mailbox(now, aor);
+        self.retry_mwi(now, aor);
         self.review_contacts(now, aor);
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.followers.retain(|follower| follower.until > now);

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use super::delivery::retry_delay;
 use super::resource::{Composed, Subject};
 use super::watchers::Reachability;
 use super::{Due, Package, Presence, Value, uri_of};
+use crate::net::Flow;
 use crate::registrar::{Arrival, Phone};
 
 pub(super) const TYPE: &str = "application/simple-message-summary";
@@ -18,6 +20,16 @@ pub(super) struct Mailbox {
     pub(super) waiting: Mwi,
     /// Until this time, a phone that was offline may still show messages that are gone.
     emptied_until: Option<Instant>,
+    /// At most one for each phone. A new state drops them, because it goes to all phones.
+    retries: Vec<Retry>,
+}
+
+/// The repetition of an unsolicited NOTIFY that got 500 or 503.
+#[derive(Debug)]
+struct Retry {
+    flow: Flow,
+    count: u8,
+    at: Instant,
 }
 
 impl Mailbox {
@@ -80,7 +92,7 @@ impl Presence {
         // The first report is news even without messages: phones may show those from before a restart.
         if before != Some(waiting) {
             self.set_mailbox(now, aor, waiting);
-            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
+            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None, retries: 0 });
         }
     }
 
@@ -91,7 +103,7 @@ impl Presence {
         }
         self.set_mailbox(now, aor, waiting);
         if !gone {
-            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
+            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None, retries: 0 });
         }
     }
 
@@ -106,7 +118,8 @@ impl Presence {
         let aor = self.name_of(aor);
         let emptied_until = (waiting == Mwi::default()).then_some(now + EMPTIED_FOR);
         let mailbox = &mut self.resources.entry(aor.clone()).or_default().mailbox;
-        let before = std::mem::replace(mailbox, Mailbox { waiting, emptied_until });
+        let before =
+            std::mem::replace(mailbox, Mailbox { waiting, emptied_until, retries: Vec::new() });
         if let Some(until) = before.emptied_until {
             self.expiries.remove(&(until, aor.clone()));
         }
@@ -130,11 +143,35 @@ impl Presence {
         }
     }
 
+    /// The phone on a flow has answered an unsolicited NOTIFY with 500 or 503, after this many `retries`.
+    pub fn mwi_refused(
+        &mut self,
+        now: Instant,
+        aor: &str,
+        (flow, retries): (Flow, u8),
+        retry_after: Option<Duration>,
+    ) {
+        let Some(delay) = retry_delay(retries, retry_after) else { return };
+        let aor = self.name_of(aor);
+        let Some(resource) = self.resources.get_mut(&*aor) else { return };
+        resource.mailbox.retries.retain(|retry| retry.flow != flow);
+        resource.mailbox.retries.push(Retry { flow, count: retries + 1, at: now + delay });
+        self.expires_at(now + delay, &aor);
+    }
+
+    pub(super) fn retry_mwi(&mut self, now: Instant, aor: &str) {
+        let Some(resource) = self.resources.get_mut(aor) else { return };
+        for retry in resource.mailbox.retries.extract_if(.., |retry| retry.at <= now) {
+            let only = Some(Box::new(retry.flow));
+            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only, retries: retry.count });
+        }
+    }
+
     /// Queues the state of its mailbox for a phone that has started or moved.
     pub fn greet(&mut self, arrival: &Arrival) {
         if self.resources.get(&*arrival.aor).is_some_and(|resource| !resource.mailbox.is_empty()) {
             let only = Some(Box::new(arrival.flow));
-            self.due.push_back(Due::UnsolicitedMwi { aor: arrival.aor.clone(), only });
+            self.due.push_back(Due::UnsolicitedMwi { aor: arrival.aor.clone(), only, retries: 0 });
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::authorization::Withheld;
+use super::delivery::{NotifyResult, RETRIES_MAX, retry_delay};
 use super::resource::{Composed, Subject};
 use super::view::View;
 use super::watchers::{EndReason, Reachability, Underway, Watcher};
@@ -39,17 +40,6 @@ pub struct Notify {
     pub content_type: Box<str>,
     /// Empty if the NOTIFY has no document.
     pub body: Bytes,
-}
-
-/// The result of a NOTIFY or a delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotifyResult {
-    /// The final status.
-    Answered(u16),
-    /// No answer in time.
-    Silent,
-    /// It could not be sent.
-    Unsent,
 }
 
 impl Presence {
@@ -182,6 +172,7 @@ impl Presence {
             }
             NotifyResult::Answered(status) => {
                 watcher.reachability = Reachability::Answering;
+                watcher.retries = 0;
                 if status >= 300 {
                     watcher.notified = None;
                 }
@@ -192,11 +183,47 @@ impl Presence {
                     (true, 300..) => self.pause(index, now + RETRY),
                 }
             }
+            NotifyResult::Busy(retry_after) => {
+                watcher.reachability = Reachability::Answering;
+                watcher.notified = None;
+                self.retry(now, index, retry_after);
+            }
+            // The phone has answered before, and the next document may fit into a datagram.
+            NotifyResult::FragmentsLost
+                if watcher.reachability == Reachability::Answering
+                    && watcher.retries < RETRIES_MAX =>
+            {
+                watcher.retries += 1;
+                watcher.notified = None;
+                if underway.again {
+                    self.touch(now, index);
+                }
+            }
             NotifyResult::Unsent if watcher.way.flow.conn.is_none() => {
                 watcher.notified = None;
                 self.pause(index, now + RETRY);
             }
-            NotifyResult::Silent | NotifyResult::Unsent => self.route_failed(index),
+            NotifyResult::Silent | NotifyResult::FragmentsLost | NotifyResult::Unsent => {
+                self.route_failed(index);
+            }
+        }
+    }
+
+    /// Sends the present state again after a 500 or 503. A change of the state does not wait for that.
+    fn retry(&mut self, now: Instant, index: u32, retry_after: Option<Duration>) {
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        let Some(delay) = retry_delay(watcher.retries, retry_after) else {
+            // The next change or refresh gets its own retries.
+            watcher.retries = 0;
+            return;
+        };
+        watcher.retries += 1;
+        if watcher.pause.is_some() {
+            return;
+        }
+        self.pause(index, now + delay);
+        if let Some(watcher) = self.watchers.get_mut(index) {
+            watcher.is_queued = true;
         }
     }
 }

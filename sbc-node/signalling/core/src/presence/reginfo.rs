@@ -54,6 +54,8 @@ pub(super) struct Contacts {
     active: Vec<Active>,
     /// The oldest first.
     ended: Vec<Ended>,
+    /// The user has had a contact since it is watched.
+    has_had_any: bool,
 }
 
 #[derive(Debug)]
@@ -83,6 +85,7 @@ struct Ended {
 impl Contacts {
     /// Takes the present contacts. `cause` tells by its key why another one has ended.
     fn update(&mut self, now: Instant, present: &[Contact], cause: impl Fn(u64) -> ContactEnd) {
+        self.has_had_any |= !present.is_empty();
         let mut before = std::mem::take(&mut self.active);
         for contact in present {
             let key = contact_key(&contact.uri);
@@ -133,10 +136,11 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
         .retain(|it| it.at + ENDED_FOR > *now && watcher.is_some_and(|w| is_news(presence, w, it)));
     let is_server = watcher.is_some_and(|watcher| watcher.dialog.subscriber().is_none());
     // RFC 3680 §4.7.1: the return from `terminated` to `init` is not reported.
-    let state = match (active.is_empty(), version) {
+    let had_contacts = *version > 0 && contacts.is_some_and(|it| it.has_had_any);
+    let state = match (active.is_empty(), had_contacts) {
         (false, _) => "active",
-        (true, 0) => "init",
-        (true, 1..) => "terminated",
+        (true, false) => "init",
+        (true, true) => "terminated",
     };
     let mut out = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     out.push_str("<reginfo xmlns=\"urn:ietf:params:xml:ns:reginfo\"");

@@ -234,6 +234,7 @@ impl Presence {
             expiry: None,
             pause: None,
             is_queued: false,
+            retries: 0,
         });
         self.resources.entry(aor.clone()).or_default().watchers.push(index);
         self.stats.subscriptions += u64::from(here);

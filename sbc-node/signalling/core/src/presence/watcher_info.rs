@@ -14,7 +14,10 @@ use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 
 pub(super) const TYPE: &str = "application/watcherinfo+xml";
 
-/// Writes the full state, with one element for all subscriptions of a watcher.
+/// The bytes of watchers that leave room in a datagram for the headers and the rest of the document.
+const DATAGRAM_ELEMENTS_MAX: usize = 400;
+
+/// Writes the watchers, with one element for all subscriptions of a watcher.
 pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let aor = subject.watcher.map_or("", |watcher| &watcher.aor);
     let direct = presence.identities(subject.resource);
@@ -28,28 +31,121 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     // The pending watchers come first, because there may be no room for all.
     let is_stream = subject.watcher.is_some_and(|it| it.way.flow.transport.is_reliable());
     let room = if is_stream { STREAM_DOCUMENTS_MAX } else { DATAGRAM_DOCUMENTS_MAX };
-    let mut elements = String::new();
+    let known = subject.notified().map_or(&[][..], |known| known);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for (is_active, name) in watchers {
-        if elements.len() > room {
+        if bytes > room {
             break;
         }
-        elements.push_str("<watcher");
-        xml::attribute(&mut elements, "id", &format!("w{:016x}", fingerprint(name)));
-        xml::attribute(&mut elements, "status", if is_active { "active" } else { "pending" });
-        xml::attribute(&mut elements, "event", if is_active { "approved" } else { "subscribe" });
-        elements.push('>');
-        xml::push(&mut elements, &uri_of(name));
-        elements.push_str("</watcher>\n");
+        let before = known.iter().find(|(other, _)| **other == *name).map(|(_, print)| *print);
+        let entry = Entry::new(name, Standing::after(before, is_active));
+        bytes += entry.element.len();
+        entries.push(entry);
     }
+    let is_datagram_only = subject.watcher.is_some_and(|it| it.way.is_datagram_only());
+    if is_datagram_only && bytes > DATAGRAM_ELEMENTS_MAX {
+        return next_part(subject, &entries);
+    }
+    let elements: String = entries.iter().map(|entry| &*entry.element).collect();
+    Composed::new(
+        TYPE,
+        write(subject, "full", &elements),
+        entries.iter().map(Entry::part).collect(),
+    )
+}
+
+/// As many changes as fit into a datagram. The first document is full, and partial ones add the rest (RFC 3858 §4).
+fn next_part(subject: &Subject<'_>, entries: &[Entry<'_>]) -> Composed {
+    let mut conveyed = subject.notified().map(|known| known.to_vec()).unwrap_or_default();
+    let known = subject.notified().into_iter().flatten();
+    let gone = known.filter(|(name, _)| entries.iter().all(|entry| entry.name != &**name));
+    let gone: Vec<_> = gone.map(|(name, _)| Entry::new(name, Standing::Gone)).collect();
+    let mut elements = String::new();
+    let mut has_more = false;
+    for entry in entries.iter().chain(&gone) {
+        if conveyed.contains(&entry.part()) {
+            continue;
+        }
+        if !elements.is_empty() && elements.len() + entry.element.len() > DATAGRAM_ELEMENTS_MAX {
+            has_more = true;
+            break;
+        }
+        elements.push_str(&entry.element);
+        conveyed.retain(|(name, _)| **name != *entry.name);
+        if entry.standing != Standing::Gone {
+            conveyed.push(entry.part());
+        }
+    }
+    let state = if subject.notified().is_some() { "partial" } else { "full" };
+    Composed { has_more, ..Composed::new(TYPE, write(subject, state, &elements), conveyed.into()) }
+}
+
+fn write(subject: &Subject<'_>, state: &str, elements: &str) -> String {
     let mut out = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<watcherinfo");
     xml::attribute(&mut out, "xmlns", "urn:ietf:params:xml:ns:watcherinfo");
     xml::attribute(&mut out, "version", &subject.version.to_string());
-    out.push_str(" state=\"full\">\n<watcher-list");
+    xml::attribute(&mut out, "state", state);
+    out.push_str(">\n<watcher-list");
     xml::attribute(&mut out, "resource", &subject.view.entity);
     out.push_str(" package=\"presence\">\n");
-    out.push_str(&elements);
+    out.push_str(elements);
     out.push_str("</watcher-list>\n</watcherinfo>\n");
-    Composed::new(TYPE, out, [(Arc::default(), fingerprint(&elements))].into())
+    out
+}
+
+/// The state of a watcher, with the event that has led to it (RFC 3857 §4.7.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Standing {
+    Pending,
+    /// The rules have allowed it at once.
+    Subscribed,
+    /// It was pending before.
+    Approved,
+    Gone,
+}
+
+impl Standing {
+    /// `before` is the fingerprint of the standing that the user was last told.
+    fn after(before: Option<u64>, is_active: bool) -> Standing {
+        if !is_active {
+            Standing::Pending
+        } else if before.is_none_or(|print| print == fingerprint(Standing::Subscribed)) {
+            Standing::Subscribed
+        } else {
+            Standing::Approved
+        }
+    }
+}
+
+/// One watcher in a document.
+struct Entry<'a> {
+    name: &'a str,
+    standing: Standing,
+    element: String,
+}
+
+impl<'a> Entry<'a> {
+    fn new(name: &'a str, standing: Standing) -> Entry<'a> {
+        let (status, event) = match standing {
+            Standing::Pending => ("pending", "subscribe"),
+            Standing::Subscribed => ("active", "subscribe"),
+            Standing::Approved => ("active", "approved"),
+            Standing::Gone => ("terminated", "timeout"),
+        };
+        let mut element = String::from("<watcher");
+        xml::attribute(&mut element, "id", &format!("w{:016x}", fingerprint(name)));
+        xml::attribute(&mut element, "status", status);
+        xml::attribute(&mut element, "event", event);
+        element.push('>');
+        xml::push(&mut element, &uri_of(name));
+        element.push_str("</watcher>\n");
+        Entry { name, standing, element }
+    }
+
+    fn part(&self) -> (Arc<str>, u64) {
+        (self.name.into(), fingerprint(self.standing))
+    }
 }
 
 impl Presence {

@@ -49,8 +49,10 @@ pub(super) struct Watcher {
     pub(super) expiry: Option<TimerKey>,
     /// The next NOTIFY waits for this timer.
     pub(super) pause: Option<TimerKey>,
-    /// The pause only spreads routine NOTIFYs, so a change of the state cuts it short.
+    /// The pause only spreads routine NOTIFYs or delays a retry, so a change of the state cuts it short.
     pub(super) is_queued: bool,
+    /// The NOTIFYs in a row that got 500 or 503, or were lost in fragments.
+    pub(super) retries: u8,
 }
 
 impl Watcher {

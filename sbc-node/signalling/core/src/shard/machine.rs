@@ -739,6 +739,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut CallTable, event: transaction::Event<Pu
             | Purpose::ForwardedRegister(_)
             | Purpose::Ping(_)
             | Purpose::Notify { .. }
+            | Purpose::UnsolicitedMwi(_)
             | Purpose::StoredMessage(_)
             | Purpose::Stray => {}
         },

@@ -633,6 +633,26 @@ impl Table {
         Some(Named::Made(Box::new(Group::of_trunk(trunk))))
     }
 
+    /// Whether `route` is the way out of an office: the phones of `source` call each other by other routes,
+    /// and this one takes whatever is left. Behind a PBX, no route leads from phones to phones.
+    pub fn is_default_route_of_office(&self, source: &Trunk, route: &str) -> bool {
+        let mut configs = self.routes.iter().map(|route| &route.config);
+        let is_default = configs.clone().any(|config| {
+            let on = &config.matches;
+            let names_target =
+                on.ruri.is_some() || on.to.is_some() || on.for_users || !on.domains.is_empty();
+            *config.name == *route && !names_target && on.methods.is_empty() && on.events.is_empty()
+        });
+        is_default
+            && configs.any(|config| {
+                let on = &config.matches;
+                let is_for_all = on.trunks.is_empty() && on.realms.is_empty();
+                (is_for_all || on.trunks.contains(source.name()))
+                    && on.takes_calls()
+                    && matches!(&config.target, RouteTarget::To(to) if self.leads_to_phones(to))
+            })
+    }
+
     /// The numbers and the blocked callers.
     pub fn rows(&self) -> &Rows {
         &self.rows

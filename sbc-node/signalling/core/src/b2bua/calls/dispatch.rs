@@ -259,6 +259,7 @@ impl CallTable {
             | Purpose::ForwardedRegister(_)
             | Purpose::Ping(_)
             | Purpose::Notify { .. }
+            | Purpose::UnsolicitedMwi(_)
             | Purpose::StoredMessage(_)
             | Purpose::Stray => {}
         }

@@ -70,6 +70,7 @@ use crate::contract::{
 use crate::ids::{Branch, HintKey, Ids};
 use crate::media::{Anchor, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId, Listener, Target, Transport};
+use crate::presence::{FRAGMENTS_TIMEOUT, WatcherRoute};
 use crate::routing::{Routing, Trunk};
 use crate::rules::{self, RuleDirection};
 use crate::script::Script;
@@ -98,7 +99,9 @@ pub(crate) enum Purpose {
     /// A keepalive to a phone.
     Ping(u64),
     /// A NOTIFY to a phone that watches a user.
-    Notify { index: u32, number: u32 },
+    Notify { index: u32, number: u32, is_fragmented: bool },
+    /// An MWI NOTIFY to a phone without a subscription.
+    UnsolicitedMwi(u64),
     /// A stored message, on its way to its user.
     StoredMessage(u64),
     /// A request to a recorder.
@@ -292,9 +295,32 @@ pub(crate) fn users_trunk_on<'a>(cx: &'a Cx<'_>, interface: InterfaceId) -> Opti
 
 impl Cx<'_> {
     /// Starts a client transaction. `None` when the table is full (counted by the layer).
-    pub(crate) fn send(&mut self, whom: Recipient<'_>, mut sent: Sent) -> Option<ClientId> {
+    pub(crate) fn send(&mut self, whom: Recipient<'_>, sent: Sent) -> Option<ClientId> {
+        self.start_client(whom, sent, false)
+    }
+
+    /// Sends a NOTIFY or MESSAGE of the SBC itself to a phone, by the policy in `presence/delivery.rs`.
+    pub(crate) fn send_to_phone(
+        &mut self,
+        whom: Recipient<'_>,
+        mut sent: Sent,
+        route: &WatcherRoute,
+    ) -> Option<ClientId> {
+        if route.needs_fragments(&sent.data) {
+            sent.timeout = Some(FRAGMENTS_TIMEOUT);
+        }
+        self.start_client(whom, sent, !route.natted)
+    }
+
+    /// With `takes_connections`, a large request may switch to TCP although its peer is a phone.
+    fn start_client(
+        &mut self,
+        whom: Recipient<'_>,
+        mut sent: Sent,
+        takes_connections: bool,
+    ) -> Option<ClientId> {
         self.finish(whom, &mut sent.data);
-        let large = self.large(&sent.dest, &sent.data);
+        let large = self.large(&sent.dest, &sent.data, takes_connections);
         let request = ClientRequest {
             owner: sent.purpose,
             branch: sent.branch,
@@ -308,7 +334,7 @@ impl Cx<'_> {
     }
 
     /// Whether a request is sent by TCP because it is too large for UDP.
-    fn large(&self, dest: &Destination, data: &Bytes) -> Large {
+    fn large(&self, dest: &Destination, data: &Bytes, takes_connections: bool) -> Large {
         let Destination::Target { interface, target } = *dest else { return Large::Udp };
         if target.transport != Transport::Udp || data.len() <= UDP_LIMIT {
             return Large::Udp;
@@ -321,7 +347,9 @@ impl Cx<'_> {
             remote: target.addr,
             conn: None,
         };
-        if self.env.routing.identify(&way).is_none() && users_trunk(self, &way).is_some() {
+        let is_phone =
+            self.env.routing.identify(&way).is_none() && users_trunk(self, &way).is_some();
+        if is_phone && !takes_connections {
             return Large::Udp;
         }
         let target = Target { transport: Transport::Tcp, ..target };

@@ -27,6 +27,8 @@ pub(crate) struct Relay {
     /// The request as the script has left it.
     pub(crate) request: Message,
     pub(crate) from: Arc<Trunk>,
+    /// The request under way is a gateway's text that can reach its phone only in IP fragments.
+    pub(crate) is_fragmented: bool,
     /// The registered user that has sent it.
     pub(crate) user: Option<UserId>,
     /// Set for a MESSAGE that may go to a message centre.

@@ -26,6 +26,8 @@ pub(crate) struct Users {
     pub(crate) presence: Option<Presence>,
     /// Stored messages that are on their way, by the id of their transaction.
     pub(crate) deliveries: HashMap<u64, PendingDelivery>,
+    /// Unsolicited NOTIFYs that wait for their response, by the id of their transaction.
+    pub(crate) unsolicited_mwi: HashMap<u64, PendingMwi>,
     pub(crate) blf: HashMap<CallId, BlfState>,
     /// The calls with a phone of a shared line.
     pub(crate) lines: HashMap<CallKey, CallLines>,
@@ -41,6 +43,15 @@ pub(crate) struct PendingDelivery {
     pub(crate) contact: LocatedContact,
     /// The phone has not just registered, so a push notification may help if it stays silent.
     pub(crate) may_wake: bool,
+    pub(crate) is_fragmented: bool,
+}
+
+/// An unsolicited NOTIFY on its way to the phone on a flow.
+pub(crate) struct PendingMwi {
+    pub(crate) aor: Box<str>,
+    pub(crate) flow: crate::net::Flow,
+    /// How often the phone has refused it before.
+    pub(crate) retries: u8,
 }
 
 impl Users {
@@ -48,6 +59,7 @@ impl Users {
         self.cache.is_idle()
             && self.held_registers.is_empty()
             && self.deliveries.is_empty()
+            && self.unsolicited_mwi.is_empty()
             && self.blf.is_empty()
             && self.lines.is_empty()
             && self.queues.calls.is_empty()

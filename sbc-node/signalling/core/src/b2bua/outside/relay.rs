@@ -28,6 +28,7 @@ use crate::b2bua::{hooks, served};
 use crate::contract::{RETURN_PATH_HEADER, ResolveError, TEXT_SENDER_HEADER};
 use crate::dialog::Dialog;
 use crate::net::{INTERNAL, NextHop, Target};
+use crate::presence::WatcherRoute;
 use crate::registrar::LocatedContact;
 use crate::routing::{Field, Plan, RouteQuery, Transfers, Trunk};
 use crate::servers::Server;
@@ -218,6 +219,7 @@ impl Relays {
             sent: None,
             dest: None,
             challenges: 0,
+            is_fragmented: false,
         };
         let index = self.slots.insert(Box::new(relay));
         self.next(cx, index);
@@ -347,6 +349,7 @@ impl Relays {
                 sent: None,
                 dest: None,
                 challenges: 0,
+                is_fragmented: false,
             };
             branches.push(self.slots.insert(Box::new(branch)));
         }
@@ -437,6 +440,10 @@ impl Relays {
         let Some(relay) = self.get(index, number) else { return };
         if let Some(dest) = relay.dest.filter(|_| relay.contact.is_none()) {
             cx.env.routing.servers().note_silence(cx.now, Server::at(&dest));
+        }
+        // A stored copy would not arrive either, so the sender has to learn that its text is too long (RFC 7572 §6).
+        if relay.is_fragmented {
+            relay.failure = Some(513);
         }
         self.next(cx, index as usize);
     }
@@ -615,7 +622,16 @@ fn send(
     // The gateway may wait for credit. A text that went on meanwhile would leave twice.
     let timeout = if is_text { None } else { hop.trunk.config.failover.no_answer };
     let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout };
-    cx.send(Recipient::trunk(&hop.trunk), sent)?;
+    let whom = Recipient::trunk(&hop.trunk);
+    // The text of a gateway inside the process is a MESSAGE of the SBC itself.
+    let is_own = *method == Method::Message && relay.pending.flow.local == INTERNAL;
+    let phone = relay.contact.as_ref().filter(|_| is_own);
+    let phone = phone.map(|contact| WatcherRoute::of_contact(contact, &target));
+    relay.is_fragmented = phone.is_some_and(|phone| phone.needs_fragments(&sent.data));
+    match phone {
+        Some(phone) => cx.send_to_phone(whom, sent, &phone)?,
+        None => cx.send(whom, sent)?,
+    };
     Some((dialog, route))
 }
 

@@ -15,8 +15,8 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
     while let Some(due) = cx.users.presence.as_mut().and_then(|presence| presence.poll()) {
         match due {
             Due::Notify(key, notify) => send_notify(cx, key, &notify),
-            Due::UnsolicitedMwi { aor, only } => {
-                super::mwi::send_unsolicited(cx, &aor, only.as_deref())
+            Due::UnsolicitedMwi { aor, only, retries } => {
+                super::mwi::send_unsolicited(cx, &aor, only.as_deref(), retries)
             }
             Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
             Due::ReadSettings => {

@@ -12,8 +12,10 @@ use crate::b2bua::message::{identity, wire};
 use crate::b2bua::setup::outgoing::push_local_name;
 use crate::b2bua::setup::users;
 use crate::ids::ShardHint;
-use crate::net::{Flow, Host, NextHop};
-use crate::presence::{Ask, Envelope, NotifyResult, PresenceReply, StoredMessage, uri_of};
+use crate::net::{Host, NextHop};
+use crate::presence::{
+    Ask, Envelope, NotifyResult, PresenceReply, StoredMessage, WatcherRoute, uri_of,
+};
 use crate::registrar::{Device, LocatedContact, PushTarget, contact_key};
 use crate::routing::{Hop, Trunk};
 use crate::sip::value::Date;
@@ -163,21 +165,24 @@ fn send_next(cx: &mut Cx<'_>, aor: &Arc<str>, contact: LocatedContact, may_wake:
     let next = cx.users.presence.as_mut().and_then(|presence| presence.next_message(aor, phone));
     let Some(next) = next else { return };
     let transaction = cx.next_id();
-    let is_sent = write(cx, transaction, aor, &next.message, &contact).is_some();
-    let delivery = PendingDelivery { aor: aor.clone(), id: next.id, contact, may_wake };
+    let sent = write(cx, transaction, aor, &next.message, &contact);
+    let is_fragmented = sent == Some(true);
+    let delivery =
+        PendingDelivery { aor: aor.clone(), id: next.id, contact, may_wake, is_fragmented };
     cx.users.deliveries.insert(transaction, delivery);
-    if !is_sent {
+    if sent.is_none() {
         delivered(cx, transaction, NotifyResult::Unsent);
     }
 }
 
+/// Sends a stored message. Returns whether it needs IP fragments; `None` if it cannot be sent.
 fn write(
     cx: &mut Cx<'_>,
     transaction: u64,
     aor: &str,
     message: &StoredMessage,
     contact: &LocatedContact,
-) -> Option<()> {
+) -> Option<bool> {
     let NextHop::Address(target) = users::next_hop(contact) else { return None };
     let target = users::expected(target, Some(contact));
     let interface = contact.interface();
@@ -204,14 +209,10 @@ fn write(
     let data = out.finish_with(&message.content_type, &message.body);
     let purpose = Purpose::StoredMessage(transaction);
     let dest = wire::destination(&hop);
-    let way = Flow {
-        interface,
-        transport: target.transport,
-        local: contact.local,
-        remote: target.addr,
-        conn: None,
-    };
-    super::send_by_flow(cx, &way, Sent { method, branch, dest, data, purpose, timeout: None })
+    let route = WatcherRoute::of_contact(contact, &target);
+    let is_fragmented = route.needs_fragments(&data);
+    super::send_by_route(cx, &route, Sent { method, branch, dest, data, purpose, timeout: None })?;
+    Some(is_fragmented)
 }
 
 /// Handles the result of a delivery: the phone gets its next message, or is woken.
@@ -220,6 +221,9 @@ pub(super) fn delivered(cx: &mut Cx<'_>, transaction: u64, outcome: NotifyResult
     let aor = pending.aor;
     let contact = pending.contact;
     let Some(presence) = &mut cx.users.presence else { return };
+    // The silence of an app more likely means that it sleeps.
+    let is_app = PushTarget::of(&contact.uri).is_some();
+    let outcome = outcome.in_fragments(pending.is_fragmented && !is_app);
     if presence.delivered(cx.now, &aor, (pending.id, phone_key(&contact)), outcome) {
         return send_next(cx, &aor, contact, pending.may_wake);
     }

@@ -36,8 +36,7 @@ use super::env::{Cx, Sent, users_trunk};
 use super::setup::forward::settings_of;
 use super::setup::users;
 use crate::contract::Input;
-use crate::net::Flow;
-use crate::presence::PresenceUpdate;
+use crate::presence::{PresenceUpdate, WatcherRoute};
 use crate::registrar::Device;
 use crate::sip::Method;
 
@@ -123,9 +122,10 @@ pub(crate) fn phone_registered(cx: &mut Cx<'_>, aor: &str) {
     }
 }
 
-/// Sends a request with the rules of the trunk that a flow belongs to.
-fn send_by_flow(cx: &mut Cx<'_>, flow: &Flow, sent: Sent) -> Option<()> {
+/// Sends a request with the rules of the trunk that its route belongs to.
+fn send_by_route(cx: &mut Cx<'_>, route: &WatcherRoute, sent: Sent) -> Option<()> {
+    let flow = &route.flow;
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
     let whom = trunk.as_deref().map(Recipient::trunk).unwrap_or_default();
-    cx.send(whom, sent).map(drop)
+    cx.send_to_phone(whom, sent, route).map(drop)
 }

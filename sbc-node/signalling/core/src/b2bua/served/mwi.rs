@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::env::{Cx, PendingMwi, Purpose};
 use crate::b2bua::message::wire;
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::Flow;
-use crate::presence::{Mwi, Notify, Package, WatcherRoute, uri_of};
+use crate::presence::{Mwi, Notify, NotifyResult, Package, WatcherRoute, uri_of};
 use crate::registrar::Phone;
 use crate::sip::is_sips;
 
 /// Sends the state of a mailbox to the user's phones on this node that have no subscription, or only
-/// to the one on a flow.
-pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) {
+/// to the one on a flow, which has refused it `retries` times.
+pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>, retries: u8) {
     let phones = cx.users.registrar.as_ref().map(|registrar| registrar.phones(cx.now, aor));
     for phone in phones.unwrap_or_default() {
         if !phone.is_here || only.is_some_and(|flow| *flow != phone.flow) {
@@ -23,7 +23,21 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) 
         let Some(waiting) = presence.and_then(|p| p.unsolicited_mwi(aor, &phone)) else { continue };
         let notify = unsolicited(cx, aor, phone, waiting);
         // A phone that misses it gets the state at the next change, or when it starts or moves.
-        let _unsent = super::notify::write_notify(cx, &notify, Purpose::Stray);
+        let id = cx.next_id();
+        if super::notify::write_notify(cx, &notify, Purpose::UnsolicitedMwi(id)).is_some() {
+            let pending = PendingMwi { aor: aor.into(), flow: notify.way.flow, retries };
+            cx.users.unsolicited_mwi.insert(id, pending);
+        }
+    }
+}
+
+/// Handles the result of an unsolicited NOTIFY.
+pub(super) fn notified(cx: &mut Cx<'_>, id: u64, outcome: NotifyResult) {
+    let Some(PendingMwi { aor, flow, retries }) = cx.users.unsolicited_mwi.remove(&id) else {
+        return;
+    };
+    if let (NotifyResult::Busy(retry_after), Some(presence)) = (outcome, &mut cx.users.presence) {
+        presence.mwi_refused(cx.now, &aor, (flow, retries), retry_after);
     }
 }
 

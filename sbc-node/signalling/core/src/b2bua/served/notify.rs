@@ -11,7 +11,7 @@ use crate::sip::{HeaderName, MAX_FORWARDS, Method};
 use crate::transaction;
 
 pub(super) fn send_notify(cx: &mut Cx<'_>, key: WatcherKey, notify: &Notify) {
-    let purpose = Purpose::Notify { index: key.index, number: key.number };
+    let purpose = Purpose::Notify { index: key.index, number: key.number, is_fragmented: false };
     if write_notify(cx, notify, purpose).is_none()
         && let Some(presence) = &mut cx.users.presence
     {
@@ -20,7 +20,7 @@ pub(super) fn send_notify(cx: &mut Cx<'_>, key: WatcherKey, notify: &Notify) {
 }
 
 /// Sends a NOTIFY; `None` if that is not possible.
-pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -> Option<()> {
+pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, mut purpose: Purpose) -> Option<()> {
     let Notify { dialog, way, .. } = notify;
     let hop = path(cx, dialog, way);
     let hint = ShardHint::of_tag(dialog.local_tag.as_bytes())?;
@@ -43,7 +43,10 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     };
     debug_assert_eq!(way.flow.interface, hop.interface);
     let dest = wire::destination(&hop);
-    super::send_by_flow(cx, &way.flow, Sent { method, branch, dest, data, purpose, timeout: None })
+    if let Purpose::Notify { is_fragmented, .. } = &mut purpose {
+        *is_fragmented = way.needs_fragments(&data);
+    }
+    super::send_by_route(cx, way, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
 /// The path to a watcher: to its Contact, or back where it subscribed from.
@@ -67,21 +70,21 @@ fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
 pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> bool {
     let Some((owner, outcome)) = env::ClientResult::of(event) else { return false };
     let outcome = match outcome {
-        env::ClientResult::Response(message) => {
-            let status = message.status().unwrap_or(500);
-            (status >= 200).then_some(NotifyResult::Answered(status))
-        }
+        env::ClientResult::Response(message) => NotifyResult::of_response(message),
         env::ClientResult::Silent => Some(NotifyResult::Silent),
         env::ClientResult::Unsent(_) => Some(NotifyResult::Unsent),
     };
     match (owner, outcome) {
-        (Purpose::Notify { index, number }, Some(outcome)) => {
+        (Purpose::Notify { index, number, is_fragmented }, Some(outcome)) => {
+            let outcome = outcome.in_fragments(is_fragmented);
             if let Some(presence) = &mut cx.users.presence {
                 presence.notified(cx.now, WatcherKey { index, number }, outcome);
             }
         }
         (Purpose::StoredMessage(id), Some(outcome)) => super::messages::delivered(cx, id, outcome),
-        (Purpose::Notify { .. } | Purpose::StoredMessage(_), None) => {}
+        (Purpose::UnsolicitedMwi(id), Some(outcome)) => super::mwi::notified(cx, id, outcome),
+        (Purpose::Notify { .. } | Purpose::StoredMessage(_) | Purpose::UnsolicitedMwi(_), None) => {
+        }
         _ => return false,
     }
     true

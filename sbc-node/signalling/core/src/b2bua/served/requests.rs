@@ -46,7 +46,8 @@ pub(crate) fn takes(
             (unrouted || to_phones) && !is_meant
         }
         Some(Method::Subscribe | Method::Publish) => {
-            Package::of(message).is_some() && (unrouted || to_phones)
+            let Some(package) = Package::of(message) else { return false };
+            unrouted || to_phones || would_leave_office(cx, sender, package, plan)
         }
         Some(Method::Message) => unrouted,
         Some(Method::Notify) if unrouted || to_phones => {
@@ -77,6 +78,21 @@ pub(crate) fn takes(
         Err(answer) => respond(cx, &pending, &sender.trunk, &answer),
     }
     true
+}
+
+/// Whether a phone's request for a private state of its user, such as its keys, has only matched the default
+/// route. That happens to users with names instead of extensions, and a carrier cannot serve it.
+fn would_leave_office(
+    cx: &Cx<'_>,
+    sender: &Sender,
+    package: Package,
+    plan: &Result<Plan, Refuse>,
+) -> bool {
+    let Ok(plan) = plan else { return false };
+    package.needs_password()
+        && sender.trunk.config.users
+        && plan.redirect.is_none()
+        && cx.env.routing.table().is_default_route_of_office(&sender.trunk, &plan.route)
 }
 
 /// Answers an MWI NOTIFY from a mailbox behind the SBC: all phones of the user get its state from

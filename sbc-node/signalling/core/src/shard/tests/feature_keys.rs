@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::hoster::{A100, hoster, prefixes, received, route, to};
-use super::presence::{has, notified, office, says};
+use super::presence::{has, office, says};
 use super::presence_limits::{node, replicate};
 use super::world::*;
 use crate::contract::Input;
@@ -24,6 +24,15 @@ fn body(root: &str, content: &str) -> String {
          <{root} xmlns=\"http://www.ecma-international.org/standards/ecma-323/csta/ed3\">\n\
          <device>7</device>\n{content}\n</{root}>"
     )
+}
+
+/// Accepts the NOTIFYs that follow each other at once. Returns the first, and the bodies of all.
+fn notified(w: &mut World, who: Who) -> (Message, String) {
+    let (first, mut bodies) = super::presence::notified(w, who);
+    while w.has_message(who) {
+        bodies += &super::presence::notified(w, who).1;
+    }
+    (first, bodies)
 }
 
 fn dnd(is_on: bool) -> String {
@@ -128,17 +137,16 @@ fn tenants() -> Settings {
 }
 
 #[test]
-fn a_subscription_without_a_body_gets_all_four_keys() {
+fn a_subscription_without_a_body_gets_all_four_keys_in_a_datagram_each() {
     let mut w = office(Policy::default()).begin();
     set(&mut w, UserSettings { no_answer: Some("carol".into()), ..UserSettings::default() });
     let mut keys = Keys::new(Who::B, BOB);
     for _ in ["subscription", "refresh"] {
         assert_eq!(keys.send(&mut w, "").status(), Some(200));
         let (notify, body) = notified(&mut w, Who::B);
-        let kind = notify.header(HeaderName::ContentType);
-        assert_eq!(kind, Some("multipart/mixed;boundary=feature-keys"));
-        assert!(!notify.has(HeaderName::Require));
-        assert_eq!(body.matches(&format!("Content-Type: {TYPE}\r\n")).count(), 4);
+        assert_eq!(notify.header(HeaderName::ContentType), Some(TYPE));
+        assert_eq!(body.matches("<?xml").count(), 4);
+        assert!(received(&w, Who::B).iter().all(|it| it.as_bytes().len() <= 1_300));
         has(
             &body,
             &[
@@ -148,6 +156,38 @@ fn a_subscription_without_a_body_gets_all_four_keys() {
                 "true</forwardStatus><forwardTo>carol</forwardTo><ringCount>3<",
             ],
         );
+    }
+}
+
+#[test]
+fn a_fetch_gets_all_four_keys_in_one_body() {
+    let mut w = office(Policy::default()).begin();
+    assert_eq!(Keys::new(Who::B, BOB).send(&mut w, "Expires: 0\n").status(), Some(200));
+    let (notify, body) = notified(&mut w, Who::B);
+    let kind = notify.header(HeaderName::ContentType);
+    assert_eq!(kind, Some("multipart/mixed;boundary=feature-keys"));
+    assert!(!notify.has(HeaderName::Require));
+    assert_eq!(body.matches(&format!("Content-Type: {TYPE}\r\n")).count(), 4);
+}
+
+#[test]
+fn the_default_route_gets_the_keys_only_if_phones_do_not_call_each_other() {
+    let extensions = route(prefixes(&["1"]), to("one"));
+    let default = route(RouteMatch::default(), to("pbx"));
+    let named = RouteMatch { events: vec!["as-feature-event".into()], ..RouteMatch::default() };
+    for (routes, is_served) in [
+        (vec![extensions.clone(), default.clone()], true),
+        (vec![default], false),
+        (vec![extensions, route(named, to("pbx"))], false),
+    ] {
+        let mut settings = Settings { routes, ..office(Policy::default()) };
+        for (route, name) in settings.routes.iter_mut().zip(["first", "second"]) {
+            route.name = name.into();
+        }
+        let mut w = settings.begin();
+        Keys::new(Who::B, BOB).say(&mut w, &dnd(true));
+        assert_eq!(in_force(&w, BOB).do_not_disturb, is_served);
+        assert_eq!(received(&w, Who::A).is_empty(), is_served);
     }
 }
 

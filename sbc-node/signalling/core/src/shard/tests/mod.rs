@@ -25,6 +25,7 @@ mod charging_vector;
 mod clocks;
 mod control;
 mod crossing;
+mod delivery;
 mod dial;
 mod dialects;
 mod direct_media;

@@ -243,8 +243,8 @@ fn a_message_waits_for_its_user_and_arrives_once() {
     w.answer(Who::B, &first, 200, "t", "");
     let second = w.expect(Who::B, "MESSAGE");
     assert_eq!(second.body(), b"two");
-    // The phone is still starting and answers 503: the message waits for its next REGISTER.
-    w.answer(Who::B, &second, 503, "t", "");
+    // The phone is still starting and answers 480: the message waits for its next REGISTER.
+    w.answer(Who::B, &second, 480, "t", "");
     w.ms(60_000);
     w.nothing(Who::B);
     register(&mut w, Who::B);

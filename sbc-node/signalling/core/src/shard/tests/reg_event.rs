@@ -124,6 +124,17 @@ fn a_contact_that_ends_just_before_a_refresh_of_the_subscription_is_not_missed()
 }
 
 #[test]
+fn rfc3680_4_7_1_a_user_that_has_never_registered_stays_in_init() {
+    let mut w = trusting().begin();
+    says(&mut w, Who::B, "SUBSCRIBE", "bob", EVENT);
+    let ok = w.expect(Who::B, "200");
+    assert_eq!(next_state(&mut w, Who::B), "init");
+    says_again(&mut w, Who::B, &ok, 8, EVENT);
+    w.expect(Who::B, "200");
+    assert_eq!(next_state(&mut w, Who::B), "init");
+}
+
+#[test]
 fn a_refresh_causes_no_notify_and_a_server_learns_of_it_before_the_expiry_that_it_knows() {
     let mut w = trusting().begin();
     registers(&mut w, 1, DESK, 100);

@@ -712,6 +712,10 @@ impl World {
         assert!(next.is_none(), "{who:?} got {next:?}\n{}", self.ladder);
     }
 
+    pub(super) fn has_message(&self, who: Who) -> bool {
+        self.inbox.get(&who).is_some_and(|inbox| !inbox.is_empty())
+    }
+
     /// Moves the clock from one deadline of the core to the next.
     pub(super) fn advance(&mut self, by: Duration) {
         let end = self.now + by;

@@ -1,0 +1,180 @@
+//! The delivery policy of our own NOTIFY and MESSAGE requests. B is bob's phone, and C carol's.
+
+use super::presence::{has, notified, office, register, says};
+use super::world::*;
+use crate::contract::Input;
+use crate::net::Transport;
+use crate::presence::{Mwi, Policy, PresenceUpdate};
+use crate::sip::Message;
+
+/// A request of a user for bob's address, by a phone behind NAT.
+fn says_behind_nat(w: &mut World, (who, user): (Who, &str), method: &str, rest: &str) {
+    let branch = w.branch();
+    let private = if who == Who::B { "192.168.1.5:5062" } else { "192.168.1.6:5062" };
+    let text = format!(
+        "{method} sip:bob@example.com SIP/2.0\nVia: SIP/2.0/UDP {private};branch={branch};rport\n\
+         Max-Forwards: 70\nFrom: <sip:{user}@example.com>;tag=nat\nTo: <sip:bob@example.com>\n\
+         Call-ID: {branch}\nCSeq: 1 {method}\nContact: <sip:{user}@{private}>\n{rest}"
+    );
+    w.says(who, &text);
+    w.expect(who, "200");
+}
+
+fn set_mailbox(w: &mut World, new: u32) {
+    let update = Box::new(PresenceUpdate::Mwi(Mwi { new, old: 0 }));
+    w.input(Input::PresenceUpdate { aor: "bob@example.com".into(), update });
+}
+
+fn store(w: &mut World, text: &str) {
+    says(w, Who::C, "MESSAGE", "bob", &format!("Content-Type: text/plain\n\n{text}"));
+    w.expect(Who::C, "202");
+}
+
+/// Refuses a request of the SBC, and returns its repetition, which has to come after `wait_ms`.
+fn refuse(
+    w: &mut World,
+    request: &Message,
+    (status, headers): (u16, &str),
+    wait_ms: u64,
+) -> Message {
+    w.answer(Who::B, request, status, "t", headers);
+    w.ms(wait_ms - 100);
+    w.nothing(Who::B);
+    w.ms(200);
+    let again = w.got(Who::B);
+    assert_eq!((again.method(), again.body()), (request.method(), request.body()));
+    again
+}
+
+#[test]
+fn rfc3261_21_5_each_kind_of_request_is_repeated_five_times_after_500_or_503() {
+    for kind in ["subscription", "unsolicited", "stored"] {
+        let mut w = office(Policy::default()).begin();
+        match kind {
+            "subscription" => {
+                says(&mut w, Who::B, "SUBSCRIBE", "bob", "Event: message-summary\n");
+                w.expect(Who::B, "200");
+                notified(&mut w, Who::B);
+                set_mailbox(&mut w, 1);
+            }
+            "unsolicited" => {
+                register(&mut w, Who::B);
+                set_mailbox(&mut w, 1);
+            }
+            _ => {
+                store(&mut w, "one");
+                register(&mut w, Who::B);
+            }
+        }
+        let mut request = w.got(Who::B);
+        for (refusal, wait_ms) in [
+            ((500, ""), 1_000),
+            ((503, ""), 2_000),
+            ((500, "Retry-After: 7\n"), 7_000),
+            ((503, "Retry-After: 0\n"), 1_000),
+            ((503, "Retry-After: 3600\n"), 30_000),
+        ] {
+            request = refuse(&mut w, &request, refusal, wait_ms);
+        }
+        w.answer(Who::B, &request, 500, "t", "");
+        w.ms(120_000);
+        w.nothing(Who::B);
+    }
+}
+
+#[test]
+fn a_change_does_not_wait_for_the_retry_of_a_notify() {
+    let mut w = office(Policy::default()).begin();
+    says(&mut w, Who::B, "SUBSCRIBE", "bob", "Event: message-summary\n");
+    w.expect(Who::B, "200");
+    w.until(Who::B);
+    let first = w.expect(Who::B, "NOTIFY");
+    w.answer(Who::B, &first, 503, "", "Retry-After: 30\n");
+    set_mailbox(&mut w, 2);
+    w.ms(2_000);
+    let next = w.all(Who::B).remove(0);
+    has(&String::from_utf8_lossy(next.body()), &["Voice-Message: 2/0"]);
+}
+
+#[test]
+fn stored_messages_keep_their_order_through_a_retry() {
+    let mut w = office(Policy::default()).begin();
+    store(&mut w, "one");
+    store(&mut w, "two");
+    register(&mut w, Who::B);
+    let first = w.expect(Who::B, "MESSAGE");
+    let again = refuse(&mut w, &first, (503, ""), 1_000);
+    w.answer(Who::B, &again, 200, "t", "");
+    assert_eq!(w.expect(Who::B, "MESSAGE").body(), b"two");
+}
+
+#[test]
+fn rfc3261_18_1_1_a_large_stored_message_goes_by_tcp_to_a_phone_without_nat() {
+    let mut w = Settings { tcp: true, ..office(Policy::default()) }.begin();
+    store(&mut w, &"x".repeat(2_000));
+    register(&mut w, Who::B);
+    w.expect(Who::B, "MESSAGE");
+    assert_eq!(w.sent_by.last().map(|(_, by)| *by), Some(Transport::Tcp));
+}
+
+#[test]
+fn a_stored_message_that_is_lost_in_fragments_does_not_block_the_next() {
+    let mut w = Settings { tcp: true, ..office(Policy::default()) }.begin();
+    store(&mut w, &"x".repeat(2_000));
+    store(&mut w, "short");
+    says_behind_nat(&mut w, (Who::B, "bob"), "REGISTER", "");
+    assert_eq!(w.sent_by.last().map(|(_, by)| *by), Some(Transport::Udp));
+    w.ms(5_100);
+    let short = w.all(Who::B).into_iter().find(|it| it.body() == b"short").unwrap();
+    w.answer(Who::B, &short, 200, "t", "");
+    w.ms(10_000);
+    assert!(w.all(Who::B).iter().all(|it| it.method() != short.method()));
+    // The phone may be on another network by its next REGISTER.
+    says_behind_nat(&mut w, (Who::B, "bob"), "REGISTER", "");
+    assert_eq!(w.expect(Who::B, "MESSAGE").body().len(), 2_000);
+}
+
+#[test]
+fn a_notify_that_is_lost_in_fragments_does_not_stop_later_ones() {
+    let mut w = office(Policy::default()).begin();
+    says_behind_nat(&mut w, (Who::B, "bob"), "SUBSCRIBE", "Event: reg\n");
+    notified(&mut w, Who::B);
+    let contact = format!("<sip:{}@{}>", "x".repeat(250), Who::C.addr());
+    let contacts =
+        (0..3).map(|n| format!("Contact: {}\n", contact.replacen('x', &n.to_string(), 1)));
+    let contacts: String = contacts.collect();
+    says_behind_nat(&mut w, (Who::C, "bob"), "REGISTER", &contacts);
+    w.ms(7_000);
+    let lost = w.all(Who::B);
+    assert!(!lost.is_empty() && lost.iter().all(|it| it.as_bytes().len() > 1_300));
+    w.forget(Who::C);
+    says_behind_nat(&mut w, (Who::C, "bob"), "REGISTER", &format!("Expires: 0\n{contacts}"));
+    w.ms(1_100);
+    let next = w.all(Who::B).remove(0);
+    has(&String::from_utf8_lossy(next.body()), &["state=\"terminated\""]);
+    assert_eq!(w.core.presence_stats().subscriptions_lost, 0);
+}
+
+#[test]
+fn rfc3858_watcher_info_for_a_phone_behind_nat_comes_in_parts_that_fit_a_datagram() {
+    let mut w = office(Policy::default()).begin();
+    let names: Vec<String> = (0..10).map(|n| format!("colleague{n}")).collect();
+    for name in &names {
+        says_behind_nat(&mut w, (Who::C, name), "SUBSCRIBE", "Event: presence\n");
+        notified(&mut w, Who::C);
+    }
+    says_behind_nat(&mut w, (Who::B, "bob"), "SUBSCRIBE", "Event: presence.winfo\n");
+    let mut all = String::new();
+    for state in ["full", "partial", "partial", "partial"] {
+        let (notify, body) = notified(&mut w, Who::B);
+        assert!(notify.as_bytes().len() <= 1_300, "{body}");
+        has(&body, &[&format!("state=\"{state}\"")]);
+        all += &body;
+    }
+    for name in &names {
+        let element = format!("status=\"active\" event=\"subscribe\">sip:{name}@");
+        assert_eq!(all.matches(&element).count(), 1, "{all}");
+    }
+    w.ms(10_000);
+    w.nothing(Who::B);
+}
