@@ -1,4 +1,4 @@
-//! What a leg keeps through a transfer, in the record of its call.
+//! The history that a leg keeps through a transfer, in the record of its call.
 
 use sbc_core::contract::{AgentAssignment, LegHistory};
 use sbc_proto::record::v1 as wire;

@@ -318,10 +318,10 @@ pub struct ReplicatedFork {
     pub is_callee_unaware: bool,
 }
 
-/// What a leg keeps from the calls that it was part of before a transfer.
+/// The facts that a leg keeps from the calls that it was part of before a transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LegHistory {
-    /// How long its dialog had been up when the present call was answered. This counts against `max-duration`.
+    /// The age of its dialog when the present call was answered. This counts against `max-duration`.
     pub connected_ms: u64,
     /// Set if its party has joined the conversation as the agent of a queue.
     pub assignment: Option<AgentAssignment>,

@@ -281,12 +281,10 @@ impl Presence {
     /// Resumes the delivery to the phones whose wait after a 500 or 503 is over.
     pub(super) fn retry_messages(&mut self, now: Instant, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
-        let mut is_due = false;
         for retry in &mut resource.inbox.retries {
-            is_due |= retry.at.take_if(|at| *at <= now).is_some();
-        }
-        if is_due {
-            self.due.push_back(Due::Deliver(aor.clone()));
+            if retry.at.take_if(|at| *at <= now).is_some() {
+                self.due.push_back(Due::RetryMessage { aor: aor.clone(), phone: retry.phone });
+            }
         }
     }
 

@@ -155,7 +155,7 @@ pub enum Due {
     UnsolicitedMwi {
         aor: Box<str>,
         only: Option<Box<Flow>>,
-        /// How often that phone has refused it with 500 or 503.
+        /// The number of times that this phone has refused it with 500 or 503.
         retries: u8,
     },
     /// Look up the phones of a user, and pass them to [`Presence::announce`].
@@ -169,6 +169,11 @@ pub enum Due {
     Broadcast(PresenceUpdate),
     /// Send the stored messages of a user to the phones that have registered at this node.
     Deliver(Arc<str>),
+    /// Send the next stored message again to a phone that could not take it, wherever that has registered.
+    RetryMessage {
+        aor: Arc<str>,
+        phone: u64,
+    },
     /// Report a seizure to the switchboard of shared lines.
     Line(LineReport),
     /// Write a row to the replicated table.

@@ -186,7 +186,7 @@ impl Presence {
             NotifyResult::Busy(retry_after) => {
                 watcher.reachability = Reachability::Answering;
                 watcher.notified = None;
-                self.retry(now, index, retry_after);
+                self.retry(now, index, retry_after, underway.again);
             }
             // The phone has answered before, and the next document may fit into a datagram.
             NotifyResult::FragmentsLost
@@ -210,11 +210,20 @@ impl Presence {
     }
 
     /// Sends the present state again after a 500 or 503. A change of the state does not wait for that.
-    fn retry(&mut self, now: Instant, index: u32, retry_after: Option<Duration>) {
+    fn retry(
+        &mut self,
+        now: Instant,
+        index: u32,
+        retry_after: Option<Duration>,
+        has_changed: bool,
+    ) {
         let Some(watcher) = self.watchers.get_mut(index) else { return };
         let Some(delay) = retry_delay(watcher.retries, retry_after) else {
             // The next change or refresh gets its own retries.
             watcher.retries = 0;
+            if has_changed {
+                self.pause(index, now + RETRY);
+            }
             return;
         };
         watcher.retries += 1;

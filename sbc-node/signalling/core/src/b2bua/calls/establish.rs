@@ -151,7 +151,7 @@ impl Established {
     }
 }
 
-/// How long a call may last from its answer. The limits of the node and of a leg's trunk cover the leg's
+/// The longest time of a call from its answer. The limits of the node and of a leg's trunk cover the leg's
 /// whole dialog, so the time before a transfer counts too, such as the wait in a queue.
 fn duration_limit(cx: &Cx<'_>, a: &Leg, b: &Leg) -> Option<Duration> {
     let left_for = |leg: &Leg| {

@@ -139,7 +139,7 @@ impl Call {
         Some(HandedOver { moving, recording, record })
     }
 
-    /// What the leg of a side takes into a call that is answered at `next_answered_ms`.
+    /// The history that the leg of a side takes into a call that is answered at `next_answered_ms`.
     fn history_of(&self, side: Side, next_answered_ms: u64) -> Option<Box<LegHistory>> {
         // The party that inherits a place in a queue does not inherit the time spent there.
         let leg = self.view().leg(side).filter(|leg| !leg.trunk.config.is_waiting_room())?;

@@ -50,7 +50,7 @@ pub(crate) struct PendingDelivery {
 pub(crate) struct PendingMwi {
     pub(crate) aor: Box<str>,
     pub(crate) flow: crate::net::Flow,
-    /// How often the phone has refused it before.
+    /// The number of times that the phone has refused it before.
     pub(crate) retries: u8,
 }
 

@@ -29,7 +29,7 @@ use crate::contract::{RETURN_PATH_HEADER, ResolveError, TEXT_SENDER_HEADER};
 use crate::dialog::Dialog;
 use crate::net::{INTERNAL, NextHop, Target};
 use crate::presence::WatcherRoute;
-use crate::registrar::LocatedContact;
+use crate::registrar::{LocatedContact, PushTarget};
 use crate::routing::{Field, Plan, RouteQuery, Transfers, Trunk};
 use crate::servers::Server;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, escape_user, parse};
@@ -627,7 +627,9 @@ fn send(
     let is_own = *method == Method::Message && relay.pending.flow.local == INTERNAL;
     let phone = relay.contact.as_ref().filter(|_| is_own);
     let phone = phone.map(|contact| WatcherRoute::of_contact(contact, &target));
-    relay.is_fragmented = phone.is_some_and(|phone| phone.needs_fragments(&sent.data));
+    // The silence of an app more likely means that it sleeps, and then the text is stored for it.
+    let is_app = relay.contact.as_ref().is_some_and(|it| PushTarget::of(&it.uri).is_some());
+    relay.is_fragmented = !is_app && phone.is_some_and(|phone| phone.needs_fragments(&sent.data));
     match phone {
         Some(phone) => cx.send_to_phone(whom, sent, &phone)?,
         None => cx.send(whom, sent)?,

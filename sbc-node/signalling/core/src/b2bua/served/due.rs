@@ -29,6 +29,7 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                 }
             }
             Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
+            Due::RetryMessage { aor, phone } => super::messages::retry(cx, &aor, phone),
             Due::Line(report) => cx.report_line(report),
             Due::Store(row) => cx.store_at_once(Record::User(row)),
             Due::SendUpdate { aor, update } => {

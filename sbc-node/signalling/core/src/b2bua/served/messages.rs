@@ -135,6 +135,14 @@ pub(super) fn deliver_here(cx: &mut Cx<'_>, aor: &Arc<str>) {
     }
 }
 
+/// Resumes the delivery to a phone that has answered 500 or 503, if it is still registered and awake.
+pub(super) fn retry(cx: &mut Cx<'_>, aor: &Arc<str>, phone: u64) {
+    let mut found = address(cx, aor).into_iter();
+    if let Some(contact) = found.find(|it| phone_key(it) == phone && it.push.is_none()) {
+        send_next(cx, aor, contact, false);
+    }
+}
+
 /// Addresses the stored messages of a user to its phones, and returns these.
 fn address(cx: &mut Cx<'_>, aor: &Arc<str>) -> Vec<LocatedContact> {
     let found = contacts(cx, aor);

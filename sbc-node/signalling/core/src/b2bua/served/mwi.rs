@@ -7,7 +7,7 @@ use crate::b2bua::message::wire;
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::Flow;
-use crate::presence::{Mwi, Notify, NotifyResult, Package, WatcherRoute, uri_of};
+use crate::presence::{Mwi, Notify, Package, WatcherRoute, uri_of};
 use crate::registrar::Phone;
 use crate::sip::is_sips;
 
@@ -28,16 +28,6 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>, 
             let pending = PendingMwi { aor: aor.into(), flow: notify.way.flow, retries };
             cx.users.unsolicited_mwi.insert(id, pending);
         }
-    }
-}
-
-/// Handles the result of an unsolicited NOTIFY.
-pub(super) fn notified(cx: &mut Cx<'_>, id: u64, outcome: NotifyResult) {
-    let Some(PendingMwi { aor, flow, retries }) = cx.users.unsolicited_mwi.remove(&id) else {
-        return;
-    };
-    if let (NotifyResult::Busy(retry_after), Some(presence)) = (outcome, &mut cx.users.presence) {
-        presence.mwi_refused(cx.now, &aor, (flow, retries), retry_after);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Requests of the SBC itself to phones: NOTIFYs, and the results of these and of stored messages.
 
 use crate::b2bua::call::PeerPath;
-use crate::b2bua::env::{self, Cx, Purpose, Sent};
+use crate::b2bua::env::{self, Cx, PendingMwi, Purpose, Sent};
 use crate::b2bua::message::wire;
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
@@ -82,10 +82,20 @@ pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> boo
             }
         }
         (Purpose::StoredMessage(id), Some(outcome)) => super::messages::delivered(cx, id, outcome),
-        (Purpose::UnsolicitedMwi(id), Some(outcome)) => super::mwi::notified(cx, id, outcome),
+        (Purpose::UnsolicitedMwi(id), Some(outcome)) => mwi_answered(cx, id, outcome),
         (Purpose::Notify { .. } | Purpose::StoredMessage(_) | Purpose::UnsolicitedMwi(_), None) => {
         }
         _ => return false,
     }
     true
+}
+
+/// Handles the result of an unsolicited NOTIFY.
+fn mwi_answered(cx: &mut Cx<'_>, id: u64, outcome: NotifyResult) {
+    let Some(PendingMwi { aor, flow, retries }) = cx.users.unsolicited_mwi.remove(&id) else {
+        return;
+    };
+    if let (NotifyResult::Busy(retry_after), Some(presence)) = (outcome, &mut cx.users.presence) {
+        presence.mwi_refused(cx.now, &aor, (flow, retries), retry_after);
+    }
 }

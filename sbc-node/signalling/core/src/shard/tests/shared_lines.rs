@@ -689,3 +689,21 @@ fn an_agent_that_takes_its_call_at_the_other_phone_has_wrap_up_after_the_talk() 
     o.c.wait_s(4);
     assert_eq!(o.c.state(A100), sbc_queues::AgentState::WrapUp);
 }
+
+#[test]
+fn rfc7088_a_phone_holds_by_its_answer_in_an_ack() {
+    for (direction, light) in [("sendonly", "1 held"), ("sendrecv", "1 active")] {
+        let mut o = Office::new();
+        let [mut own, _] = o.calls_out(FRONT, "");
+        own.sends(&mut o.c.h.w, "INVITE", "\n");
+        let w = &mut o.c.h.w;
+        for invite in w.all(CARRIER) {
+            w.answer(CARRIER, &invite, 200, "", &sdp(SDP_A));
+        }
+        let ok = w.all(FRONT).pop().unwrap();
+        assert_eq!(ok.status(), Some(200), "{}", w.ladder);
+        in_dialog(w, FRONT, &ok, "ACK", &offer(SDP_B, direction));
+        o.settle();
+        o.assert_lights(&[light]);
+    }
+}
