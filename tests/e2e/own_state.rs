@@ -194,8 +194,11 @@ fn keys_and_contacts_of_a_user_reach_their_watchers_at_every_node_and_after_a_ki
     }
     desks[1].shows("<forwardTo>33<");
     desks[1].subscribe("");
-    let all = desks[1].shows("<doNotDisturbOn>");
-    assert!(kinds.iter().all(|(_, to)| all.contains(&format!("<forwardTo>{to}<"))), "{all}");
+    desks[1].shows("<doNotDisturbOn>");
+    for (kind, number) in kinds {
+        let key = desks[1].shows(kind);
+        assert!(key.contains(&format!("<forwardTo>{number}<")), "{key}");
+    }
 
     register(&mut third, 600);
     kamailio_has(&mut asker, &[5081, 5082, 5083]);
