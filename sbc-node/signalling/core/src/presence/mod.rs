@@ -15,6 +15,7 @@
 //! | `package.rs` | the event packages, and the rules of each |
 //! | `watchers.rs`, `packed_dialog.rs` | the table of subscriptions |
 //! | `subscription.rs`, `notifier.rs` | their lifetimes, and their NOTIFYs |
+//! | `delivery.rs` | the size and the retries of NOTIFYs and stored messages |
 //! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
 //! | `revocation.rs` | their end after a new password, a lock or a removal |
 //! | `view.rs` | the names and addresses that a watcher may see |
@@ -34,6 +35,7 @@
 mod appearances;
 mod authorization;
 mod calls;
+mod delivery;
 mod dialog_info;
 mod feature_keys;
 mod inbox;
@@ -68,12 +70,13 @@ use hashbrown::HashMap;
 
 pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
 pub use authorization::RuleChanges;
+pub use delivery::{FRAGMENTS_TIMEOUT, NotifyResult};
 pub use dialog_info::{CallPhase, UserCall};
 pub use feature_keys::KeyChange;
 pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;
-pub use notifier::{Notify, NotifyResult, WatcherKey};
+pub use notifier::{Notify, WatcherKey};
 pub use package::{Audience, Package};
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
@@ -152,6 +155,8 @@ pub enum Due {
     UnsolicitedMwi {
         aor: Box<str>,
         only: Option<Box<Flow>>,
+        /// The number of times that this phone has refused it with 500 or 503.
+        retries: u8,
     },
     /// Look up the phones of a user, and pass them to [`Presence::announce`].
     FindPhones {
@@ -164,6 +169,11 @@ pub enum Due {
     Broadcast(PresenceUpdate),
     /// Send the stored messages of a user to the phones that have registered at this node.
     Deliver(Arc<str>),
+    /// Send the next stored message again to a phone that could not take it, wherever that has registered.
+    RetryMessage {
+        aor: Arc<str>,
+        phone: u64,
+    },
     /// Report a seizure to the switchboard of shared lines.
     Line(LineReport),
     /// Write a row to the replicated table.
@@ -453,8 +463,10 @@ impl Presence {
     fn expire(&mut self, now: Instant, aor: &Arc<str>) {
         self.expire_publications(now, aor);
         self.expire_messages(now, aor);
+        self.retry_messages(now, aor);
         self.expire_calls(now, aor);
         self.expire_mailbox(now, aor);
+        self.retry_mwi(now, aor);
         self.review_contacts(now, aor);
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.followers.retain(|follower| follower.until > now);

@@ -15,8 +15,8 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
     while let Some(due) = cx.users.presence.as_mut().and_then(|presence| presence.poll()) {
         match due {
             Due::Notify(key, notify) => send_notify(cx, key, &notify),
-            Due::UnsolicitedMwi { aor, only } => {
-                super::mwi::send_unsolicited(cx, &aor, only.as_deref())
+            Due::UnsolicitedMwi { aor, only, retries } => {
+                super::mwi::send_unsolicited(cx, &aor, only.as_deref(), retries)
             }
             Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
             Due::ReadSettings => {
@@ -29,6 +29,7 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                 }
             }
             Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
+            Due::RetryMessage { aor, phone } => super::messages::retry(cx, &aor, phone),
             Due::Line(report) => cx.report_line(report),
             Due::Store(row) => cx.store_at_once(Record::User(row)),
             Due::SendUpdate { aor, update } => {

@@ -26,6 +26,7 @@ mod charging_vector;
 mod clocks;
 mod control;
 mod crossing;
+mod delivery;
 mod dial;
 mod dialects;
 mod direct_media;
