@@ -10,7 +10,8 @@
 //!   └── 503 with Retry-After ──▶ Closed ── its time is over ──▶ Open
 //! ```
 //!
-//! Calls go to open servers first, then to silent ones, and never to closed ones.
+//! Requests go to open servers first, and then to silent ones. Their [`Precedence`] decides whether closed ones
+//! are tried after those.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -65,6 +66,37 @@ pub enum Availability {
     Silent,
     /// It asked for no requests (503 with Retry-After, RFC 3261 §21.5.4).
     Closed,
+    /// No server of its peer answers probes.
+    Down,
+}
+
+/// The kind of a request, as far as it decides which servers in trouble the request may still try.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precedence {
+    OrdinaryCall,
+    /// Any other request than an INVITE. A pause applies only to calls.
+    OtherRequest,
+    /// It tries every server, because the SBC's knowledge of a server may be out of date.
+    Emergency,
+}
+
+impl Precedence {
+    pub fn of(is_call: bool, is_emergency: bool) -> Precedence {
+        match (is_call, is_emergency) {
+            (_, true) => Precedence::Emergency,
+            (true, false) => Precedence::OrdinaryCall,
+            (false, false) => Precedence::OtherRequest,
+        }
+    }
+
+    /// Whether the request may be sent to a server in this state, once all better ones have failed.
+    pub fn may_try(self, availability: Availability) -> bool {
+        match availability {
+            Availability::Open | Availability::Silent => true,
+            Availability::Closed => self != Precedence::OrdinaryCall,
+            Availability::Down => self == Precedence::Emergency,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -122,13 +154,14 @@ impl Servers {
     }
 
     /// Orders the servers that a name resolved to for one request: first `registered`, the server
-    /// that we are registered with, then the other open ones, then the silent ones. Closed ones are
-    /// left out. This request may become the trial of whether a silent server is back.
+    /// that we are registered with, then the other open ones, then the silent ones. Closed ones come
+    /// last, or are left out for an ordinary call. This request may become the trial of whether a silent server is back.
     pub fn arrange(
         &self,
         now: Instant,
         interface: InterfaceId,
         registered: Option<Server>,
+        precedence: Precedence,
         targets: &mut Vec<Target>,
     ) {
         if let Some(server) = registered {
@@ -139,7 +172,7 @@ impl Servers {
         }
         let availability =
             |target: &Target| self.availability(now, &Server::new(interface, target));
-        targets.retain(|target| availability(target) != Availability::Closed);
+        targets.retain(|target| precedence.may_try(availability(target)));
         targets.sort_by_key(availability);
         let Some(first) = targets.first() else { return };
         if let Some(trouble) = self.write().get_mut(&Server::new(interface, first))
@@ -208,7 +241,7 @@ impl Servers {
         if self.availability(now, &server) != Availability::Closed {
             let Server { transport, addr, .. } = server;
             let seconds = until.saturating_duration_since(now).as_secs();
-            tracing::info!(%transport, %addr, seconds, "a server asks for a pause: it gets no calls");
+            tracing::info!(%transport, %addr, seconds, "a server asks for a pause: it gets no ordinary calls");
         }
         self.change(now, server, |trouble| trouble.closed_until = Some(until));
     }
@@ -267,7 +300,7 @@ mod tests {
     /// The last bytes of the addresses that a request tries.
     fn tried(servers: &Servers, now: Instant, registered: Option<u8>) -> Vec<u8> {
         let mut targets = vec![target(1), target(2), target(3)];
-        servers.arrange(now, ON, registered.map(server), &mut targets);
+        servers.arrange(now, ON, registered.map(server), Precedence::OrdinaryCall, &mut targets);
         let last = |target: &Target| match target.addr.ip() {
             std::net::IpAddr::V4(ip) => ip.octets()[3],
             std::net::IpAddr::V6(_) => 0,
@@ -284,6 +317,19 @@ mod tests {
         servers.close(now, server(2), now + Duration::from_secs(6));
         assert_eq!(tried(&servers, now, Some(2)), [3, 1]);
         assert_eq!(tried(&servers, now + Duration::from_secs(6), Some(1)), [2, 3, 1]);
+    }
+
+    #[test]
+    fn rfc3261_21_5_4_a_closed_server_is_the_last_resort_of_all_but_ordinary_calls() {
+        let servers = Servers::default();
+        let now = Instant::now();
+        servers.close(now, server(1), now + Duration::from_secs(6));
+        servers.note_silence(now, server(2));
+        for precedence in [Precedence::OtherRequest, Precedence::Emergency] {
+            let mut targets = vec![target(1), target(2), target(3)];
+            servers.arrange(now, ON, None, precedence, &mut targets);
+            assert_eq!(targets, [target(3), target(2), target(1)]);
+        }
     }
 
     #[test]

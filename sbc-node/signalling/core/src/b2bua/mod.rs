@@ -70,6 +70,7 @@ pub(crate) use env::{
     AnsweredRegister, ClientResult, Cx, Env, InboundRequest, Incoming, NodeState, Purpose, Refuse,
     ReplyPath, Sighting, Transactions, Users, internal_call_id, users_trunk,
 };
+pub(crate) use inbound::emergency::is_emergency_arrival;
 pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
 pub(crate) use inbound::refused;
 pub(crate) use message::auth;

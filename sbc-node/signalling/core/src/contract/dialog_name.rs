@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sbc_queue_types::{Address, CallRef, InheritedPlace, QueueVisit};
 
-use super::{ReplicatedCall, ReplicatedLeg};
+use super::{Billing, ReplicatedCall, ReplicatedLeg};
 use crate::routing::TrunkConfig;
 use crate::sip::Params;
 use crate::user_id::UserId;
@@ -61,6 +61,23 @@ pub struct Replaced {
     pub waits_in: Option<Box<(Address, InheritedPlace)>>,
     /// Set if a queue has given the call to an agent.
     pub offer: Option<Box<QueueVisit>>,
+    /// The number that the call goes to, if the dialog that a request has named is that of its caller.
+    pub called: Option<Box<CalledNumber>>,
+}
+
+/// The number that a call goes to, before and after routing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CalledNumber {
+    /// The URI that its caller has dialled.
+    pub dialled: Box<str>,
+    /// The number as its target has received it.
+    pub sent: Box<str>,
+}
+
+impl CalledNumber {
+    pub(crate) fn new(dialled: &str, billing: &Billing) -> CalledNumber {
+        CalledNumber { dialled: dialled.into(), sent: billing.number.clone() }
+    }
 }
 
 /// The place where a call rings.
@@ -119,6 +136,8 @@ impl Replaced {
             partner_supports: far.supported,
             waits_in,
             offer: record.billing.offer(),
+            called: is(&record.a)
+                .then(|| Box::new(CalledNumber::new(&record.dialled, &record.billing))),
         })
     }
 }

@@ -360,7 +360,7 @@ pub enum Command {
     /// This node is taking over addresses and calls of another node. For a while an INVITE may
     /// belong to a call that is in the replicated state but not yet adopted here.
     TakeOver,
-    /// While set, new calls and probes are answered 503; established calls go on.
+    /// While set, new ordinary calls and probes are answered 503; established calls go on.
     Drain(bool),
     /// Emit [`Event::Trace`] for each message of this call, or of every call if `None`.
     Trace { call: Option<CallId>, on: bool },

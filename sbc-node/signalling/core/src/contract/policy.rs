@@ -49,6 +49,14 @@ pub struct CallPolicy {
     pub route_announcements: Vec<(Arc<str>, Announcements)>,
 }
 
+impl CallPolicy {
+    /// Whether a shard with this many calls takes another. Emergency calls may exceed `max_calls` by a tenth.
+    pub(crate) fn has_room(&self, calls: usize, is_emergency: bool) -> bool {
+        let reserve = if is_emergency { self.max_calls.div_ceil(10) } else { 0 };
+        calls < self.max_calls.saturating_add(reserve)
+    }
+}
+
 impl Default for CallPolicy {
     fn default() -> Self {
         CallPolicy {

@@ -157,11 +157,12 @@ impl Presence {
         Some(self.holder_of_seizure(&dialog.call_id, &dialog.remote_tag, watcher.seized_index))
     }
 
-    /// A subscription has got a new lifetime. That of a seizure that has lost its key ends instead.
+    /// A subscription has got a new lifetime. That of a seizure whose key has another holder ends instead.
     pub(super) fn renew_seizure(&mut self, index: u32) {
         let Some(watcher) = self.watchers.get(index) else { return };
         let Some(holder) = self.seizure_of(watcher) else { return };
-        if self.appearance_of(&watcher.aor, holder).is_none() {
+        let is_others = |it: &Appearance| it.index == watcher.seized_index && it.holder != holder;
+        if self.appearances(&watcher.aor).iter().any(is_others) {
             return self.end(index, EndReason::NoResource);
         }
         self.due.push_back(Due::Line(LineReport::Renewed(watcher.aor.clone(), holder)));

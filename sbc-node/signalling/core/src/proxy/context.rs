@@ -31,8 +31,9 @@ use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
 use crate::net::{Destination, SendError, Target, Transmit};
 use crate::routing::{Caller, Claimed, Claims, Plan};
+use crate::servers::Precedence;
 use crate::sip::{Builder, HeaderName, Lines, Message, Method, has_cookie};
-use crate::transaction::{ClientId, ClientRequest, Large, ServerId};
+use crate::transaction::{ClientId, ClientRequest, Large, Quota, ServerId};
 
 /// A CANCEL for all targets is repeated for this many T1.
 const BROADCAST_T1: u32 = 8;
@@ -120,8 +121,9 @@ impl Context {
             self.close(cx, None);
             return false;
         }
-        let has_room = message.to_tag().is_some() || !cx.txn.is_short_of_clients();
-        let server = if has_room { cx.txn.begin(cx.now, flow, message, key) } else { None };
+        let quota = self.request.quota();
+        let has_room = quota == Quota::InDialog || cx.txn.has_room_for_client(quota);
+        let server = if has_room { cx.txn.begin(cx.now, flow, message, key, quota) } else { None };
         let Some(server) = server else {
             let refusal = cx.overload();
             self.refuse(cx, refusal);
@@ -155,7 +157,7 @@ impl Context {
                 return cx.outbox.outputs.push_back(Output::RequestCapacity { id, request });
             }
             // The proxy knows no dialogs, so the permit counts only in the rates.
-            let emergency = plan.is_some_and(|plan| plan.emergency);
+            let emergency = self.request.is_emergency;
             if let Err(reject) = cx.routing.admit_call(cx.now, &caller, emergency, &mut self.claims)
             {
                 return self.refuse(cx, Refusal::of(reject));
@@ -222,7 +224,9 @@ impl Context {
     fn needs(&self, cx: &Cx<'_>) -> Needs {
         let group = cx.directory.socket_of(&self.request.flow).map_or(0, |it| it.listener.group);
         let is_broadcast = self.manner == Manner::Broadcast;
-        Needs { group, tls: self.request.needs_tls(cx), is_broadcast }
+        let is_emergency = self.targets.plan().is_some_and(|plan| plan.emergency);
+        let precedence = Precedence::of(self.request.is(Method::Invite), is_emergency);
+        Needs { group, tls: self.request.needs_tls(cx), precedence, is_broadcast }
     }
 
     /// Counts a call in the rates of a route's target, and sends the request there.
@@ -777,7 +781,7 @@ impl Context {
 /// The sender has its 200 and repeats nothing, so a CANCEL gets a short transaction if there is room for one.
 fn broadcast(cx: &mut Cx<'_>, request: ClientRequest<Ticket>) {
     if request.method == Method::Ack
-        || cx.txn.is_short_of_clients()
+        || !cx.txn.has_room_for_client(Quota::NewRequest)
         || cx.txn.has_client(request.branch, true)
     {
         return cx.txn.transmit(request.dest, request.data);

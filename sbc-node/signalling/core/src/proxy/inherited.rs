@@ -20,7 +20,7 @@ use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, Builder, HeaderName, Limits, Message, Method};
 use crate::timer::TimerKey;
-use crate::transaction::ServerId;
+use crate::transaction::{Quota, ServerId};
 
 /// The longest wait for a further response. A front leaves the ring time to its cells, and has hours itself.
 const WAIT_MAX: Duration = Duration::from_secs(180);
@@ -128,7 +128,8 @@ impl InheritedCalls {
         // The caller's CANCEL and ACK go to the node that holds its address.
         let invite = Invite::of(cx, response, token).filter(|it| it.is_here(cx))?;
         let key = cx.txn.key_if_stateful(&invite.message);
-        let server = cx.txn.begin(cx.now, &invite.flow, &invite.message, key)?;
+        let server =
+            cx.txn.begin(cx.now, &invite.flow, &invite.message, key, Quota::of(&invite.message))?;
         // Only the token decides where responses go. The call may be answered already, so it gets no 100.
         cx.txn.move_server(server, reply_flow(&invite.flow, token));
         cx.txn.suspend_trying(server);

@@ -263,9 +263,7 @@ impl Contexts {
             Ok(None) => return,
             Err(refusal) => return cx.refuse(&flow, message, refusal),
         };
-        // The last tenth is for requests within dialogs, so that a flood cannot keep calls from ending.
-        let max = cx.txn.config().max_servers;
-        let has_room = self.open.len() < if is_new(message) { max - max / 10 } else { max };
+        let has_room = request.quota().has_room(self.open.len(), cx.txn.config().max_servers);
         if !has_room && !is_ack {
             let refusal = cx.overload();
             return cx.refuse(&flow, message, refusal);

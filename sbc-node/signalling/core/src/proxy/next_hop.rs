@@ -7,6 +7,7 @@ use super::cx::Cx;
 use super::token::{Party, Reach};
 use crate::net::{Destination, Flow, InterfaceId, NextHop, ResolveQuery, Target, Transport};
 use crate::routing::{Hop, Peer, Trunk};
+use crate::servers::Precedence;
 use crate::sip::{Message, Scheme, UriRef};
 
 /// The most addresses of one name that a request tries.
@@ -38,7 +39,8 @@ pub(super) struct Needs {
     /// The address group at which it has arrived.
     pub(super) group: u32,
     pub(super) tls: bool,
-    /// It also goes to servers that have asked for a pause.
+    pub(super) precedence: Precedence,
+    /// It goes to all servers at once, whatever their state.
     pub(super) is_broadcast: bool,
 }
 
@@ -66,7 +68,7 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
 /// The ways to the servers of a route's target, those in trouble last.
 pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<Target>) -> Ways {
     if !needs.is_broadcast {
-        cx.routing.arrange(cx.now, hop, &mut targets);
+        cx.routing.arrange(cx.now, hop, needs.precedence, &mut targets);
     }
     targets
         .into_iter()

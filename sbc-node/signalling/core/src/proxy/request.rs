@@ -9,9 +9,9 @@ use super::route_set::{RouteFault, RouteSet, uri_of};
 use super::token::{Party, RouteToken};
 use crate::ids::Branch;
 use crate::net::Flow;
-use crate::routing::{Field, Hop, Plan, ProxyOptions, RouteQuery, Trunk, is_exempt};
+use crate::routing::{Field, Hop, Plan, ProxyOptions, RouteQuery, Trunk};
 use crate::sip::{HeaderName, Message, Method, Via};
-use crate::transaction::UDP_LIMIT;
+use crate::transaction::{Quota, UDP_LIMIT};
 
 pub(super) const MAX_BREADTH: &str = "Max-Breadth";
 /// The breadth of a request that names none, and the most that it gets (RFC 5393 §5.3.3).
@@ -34,6 +34,8 @@ pub(super) struct Request {
     pub(super) is_addressed: bool,
     /// Set for an ACK or a CANCEL of an inherited call, which goes only to these branches and gets no response.
     pub(super) branches: Option<Branches>,
+    /// It is the INVITE of an emergency call from a trunk.
+    pub(super) is_emergency: bool,
     /// It repeats an INVITE that has gone on without a transaction.
     is_repeat: bool,
 }
@@ -80,6 +82,17 @@ impl Request {
     /// Whether it counts in the limits of calls.
     pub(super) fn is_call(&self) -> bool {
         self.is(Method::Invite) && self.message.to_tag().is_none() && !self.is_repeat
+    }
+
+    /// The part of the proxy's tables that it may use.
+    pub(super) fn quota(&self) -> Quota {
+        if !is_new(&self.message) {
+            Quota::InDialog
+        } else if self.is_emergency {
+            Quota::EmergencyCall
+        } else {
+            Quota::NewRequest
+        }
     }
 
     /// Whether a route may send it on only over TLS (RFC 5630 §5.3). A token's flows are given, and a
@@ -129,6 +142,7 @@ pub(super) fn examine(
         breadth: None,
         is_addressed: false,
         branches,
+        is_emergency: false,
         is_repeat: false,
     };
     if cx.recent.has_calls() && request.is_call() {
@@ -157,6 +171,7 @@ pub(super) fn examine(
         check(message)?;
         request.options.stateless = true;
         request.is_addressed = true;
+        request.is_emergency = cx.routing.table().is_emergency_invite(&source, message);
         return Ok(Some((request, Targets::Party(front::party(cx, &flow, onward)?))));
     }
     // The ACK of a failure has a To tag, and the Route of its INVITE.
@@ -167,7 +182,10 @@ pub(super) fn examine(
     if !is_in_dialog && is_probe(cx, &request, &source) {
         return answer_probe(cx, &flow, message).map(|()| None);
     }
-    if request.is_call() {
+    if request.is_call()
+        && cx.is_draining
+        && !cx.routing.table().is_emergency_invite(&source, message)
+    {
         refuse_while_draining(cx, &flow)?;
     }
     check(message)?;
@@ -279,7 +297,10 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     let next_route = request.routes.next_route(message);
     let loop_print = detect_loop(cx, message, source, next_route.map_or("", |uri| uri.as_str()))?;
     let follows_invite = follows_invite(message);
-    if is_new(message) && !source.is_enabled() {
+    if is_new(message)
+        && !source.is_enabled()
+        && !(source.identifies_senders() && cx.routing.table().is_emergency_invite(source, message))
+    {
         return Err(Refusal::new(503, "its trunk is disabled"));
     }
     if message.wants_tls() && !request.flow.transport.is_secure() {
@@ -306,7 +327,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
         query.method = Some(&Method::Invite);
     }
     // A limit must not hide the target that has the INVITE.
-    query.emergency = follows_invite || is_exempt(message, source.is_open());
+    query.emergency = follows_invite || source.marks_emergency(message);
     let mut plan = cx.routing.route(cx.now, source, &query).map_err(Refusal::of)?;
     if request.is_call() && !plan.emergency && !is_front {
         cx.routing.table().screen_request(source, message).map_err(Refusal::of)?;
@@ -333,6 +354,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
         }
         request.breadth = Some(breadth);
     }
+    request.is_emergency = plan.emergency && request.is(Method::Invite);
     request.options = plan.proxy;
     request.loop_print = Some(loop_print);
     Ok(plan)

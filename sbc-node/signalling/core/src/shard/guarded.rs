@@ -11,11 +11,11 @@ use std::time::Instant;
 use super::Core;
 use super::link::is_link;
 use super::received::answer_alone;
-use crate::b2bua::{Cx, Env, Refuse};
+use crate::b2bua::{Cx, Env, Refuse, is_emergency_arrival};
 use crate::guard::{Fingerprint, Guard, Reason, RequestFacts, Verdict, Work};
 use crate::net::Flow;
 use crate::presence::Package;
-use crate::routing::{RejectCause, is_emergency};
+use crate::routing::RejectCause;
 use crate::sip::{HeaderName, Message, Method, NameAddr};
 use crate::transaction::RequestKey;
 
@@ -97,12 +97,13 @@ pub(super) fn judge(
         return Admission::Pass;
     }
     if let Some(overload) = loaded
-        && let Err(seconds) = overload.admit(work(cx, named.is_some(), message), cx.ids().rng())
+        && let Err(seconds) =
+            overload.admit(work(cx, flow, named.is_some(), message), cx.ids().rng())
     {
         // RFC 3261 §21.5.4: the caller may try again after that time.
         return Admission::Refuse(Box::new(refusal(503, Some(seconds), RejectCause::Overload)));
     }
-    let emergency = guard.is_some() && work(cx, named.is_some(), message) == Work::Emergency;
+    let emergency = guard.is_some() && work(cx, flow, named.is_some(), message) == Work::Emergency;
     let Some(guard) = guard else { return Admission::Pass };
     let open = source.as_ref().filter(|t| t.config.is_open_proxy()).map(|t| &**t.name());
     match verdict_for(cx.now, &guard, flow, (named, open), Passes { in_dialog, emergency }, message)
@@ -127,21 +128,19 @@ fn refusal(status: u16, retry_after_s: Option<u32>, cause: RejectCause) -> Refus
 }
 
 /// The kind of work that a request outside dialogs causes.
-fn work(cx: &Cx<'_>, trunk: bool, message: &Message) -> Work {
+fn work(cx: &Cx<'_>, flow: &Flow, trunk: bool, message: &Message) -> Work {
     match message.method() {
         Some(Method::Invite) => {}
         // A phone needs its seizure for a dial tone, also to call an emergency number.
         Some(Method::Subscribe) if Package::of(message) == Some(Package::LineSeize) => {
-            return Work::Register;
+            let guard = cx.env.config.guard.as_ref();
+            let is_registered = guard.is_some_and(|guard| guard.is_users(cx.now, flow));
+            return if is_registered { Work::Emergency } else { Work::Register };
         }
         Some(Method::Subscribe | Method::Publish) => return Work::Watch,
         Some(_) | None => return Work::Register,
     }
-    let uri = message.request_uri().ok();
-    let user = uri.and_then(|uri| uri.service().or(uri.user())).unwrap_or("");
-    // Headers of unknown senders prove nothing, so only trunks can mark an emergency call with them.
-    let emergency = (trunk && is_emergency(message)) || cx.env.routing.table().is_emergency(user);
-    match (emergency, trunk) {
+    match (is_emergency_arrival(cx, flow, message), trunk) {
         (true, _) => Work::Emergency,
         (false, true) => Work::TrunkCall,
         (false, false) => Work::NewCall,

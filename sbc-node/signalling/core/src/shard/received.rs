@@ -6,7 +6,8 @@ use super::guarded;
 use super::stateless_register::StatelessRegister;
 use super::stun_pings::StunPings;
 use crate::b2bua::{
-    Cx, Env, Refuse, acknowledge_inherited_failure, holds_back, record_refused, refused,
+    Cx, Env, Refuse, acknowledge_inherited_failure, holds_back, is_emergency_arrival,
+    record_refused, refused,
 };
 use crate::contract::{Input, MessageOwner};
 use crate::ids::Branch;
@@ -132,6 +133,9 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     }
     match StatelessRegister::is_possible(cx, &flow, &message, key) {
         true => registers.push(StatelessRegister::new(cx, flow, message, key)),
+        false if cx.env.txn.is_short_of_servers() && is_emergency_arrival(cx, &flow, &message) => {
+            cx.env.txn.handle_emergency_invite(cx.now, flow, message, key);
+        }
         false => cx.env.txn.handle_keyed(cx.now, flow, message, key),
     }
 }

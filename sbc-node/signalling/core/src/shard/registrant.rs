@@ -32,7 +32,7 @@ use crate::invite_dialog::{CHALLENGES_MAX, ChallengeAnswer, answer_for};
 use crate::net::Target;
 use crate::registrar::expiry_of;
 use crate::routing::{Account, RegisterConfig, Registration, RegistrationState, Trunk};
-use crate::servers::Server;
+use crate::servers::{Precedence, Server};
 use crate::sip::{HeaderName, Message};
 use crate::timer::{TimerKey, TimerWheel};
 
@@ -273,12 +273,13 @@ impl Registrant {
         let held = entry.held.as_ref().filter(|held| !held.cut);
         let registered = held.map(|held| Server::new(interface, &held.target));
         let mut targets = found.to_vec();
-        cx.routing.servers().arrange(cx.now, interface, registered, &mut targets);
-        if targets.is_empty() {
-            // Register even with servers that take no calls now: incoming calls need the
-            // registration.
-            targets = found.to_vec();
-        }
+        cx.routing.servers().arrange(
+            cx.now,
+            interface,
+            registered,
+            Precedence::OtherRequest,
+            &mut targets,
+        );
         self.send(cx, index, Goal::Register, targets, 503);
         true
     }

@@ -11,7 +11,7 @@ use crate::b2bua::{AnsweredRegister, Cx, ReplyPath};
 use crate::net::Flow;
 use crate::registrar::{Access, Registrar, RegistrarReply};
 use crate::sip::{Message, Method};
-use crate::transaction::RequestKey;
+use crate::transaction::{Quota, RequestKey};
 
 /// A REGISTER being answered.
 pub(super) struct StatelessRegister {
@@ -86,7 +86,9 @@ pub(super) fn answer(cx: &mut Cx<'_>, together: &mut Vec<StatelessRegister>) {
         // An earlier copy in this batch may just have begun the transaction.
         let keep =
             !reply.repeatable && reply.status != 401 && !cx.env.txn.is_retransmission(&message);
-        let server = keep.then(|| cx.env.txn.begin(cx.now, &flow, &message, key)).flatten();
+        let server = keep
+            .then(|| cx.env.txn.begin(cx.now, &flow, &message, key, Quota::of(&message)))
+            .flatten();
         let path = ReplyPath::Stateless(server);
         register_replies::reply(cx, AnsweredRegister { flow, request: message, reply, path });
     }

@@ -139,7 +139,8 @@ pub(super) fn made(
     answer: &RegistrarReply,
 ) -> Bytes {
     report_to_guard(cx, flow, message, answer);
-    if let Some(registrar) = cx.users.registrar.as_ref().filter(|r| r.policy().tenants)
+    if let Some(registrar) =
+        cx.users.registrar.as_ref().filter(|r| r.policy().tenants || r.remote().is_some())
         && answer.status == 200
         && let Some(to) = message.to().ok().and_then(|to| to.uri().ok())
         && let Some(aor) = registrar.policy().domain_aliases.aor_of(&to)

@@ -131,7 +131,31 @@ impl<O: Copy> TransactionLayer<O> {
             (Some(_), None) => self.stats.unusable += 1,
             (Some(Method::Ack), Some(key)) => self.receive_ack(now, flow, message, key),
             (Some(Method::Cancel), Some(key)) => self.receive_cancel(flow, message, key),
-            (Some(_), Some(key)) => self.receive_request(now, flow, message, key),
+            (Some(_), Some(key)) => {
+                let quota = table::Quota::of(&message);
+                self.receive_request(now, flow, message, key, quota);
+            }
+        }
+    }
+
+    /// Whether new requests are refused because only the reserve of the server transactions is left.
+    pub fn is_short_of_servers(&self) -> bool {
+        !self.servers.has_room(table::Quota::NewRequest)
+    }
+
+    /// [`handle_keyed`](Self::handle_keyed) for an INVITE that may use the reserve for emergency calls.
+    pub fn handle_emergency_invite(
+        &mut self,
+        now: Instant,
+        flow: Flow,
+        invite: Message,
+        key: RequestKey,
+    ) {
+        match self.fingerprint(key, &invite) {
+            Some(key) if invite.to_tag().is_none() => {
+                self.receive_request(now, flow, invite, key, table::Quota::EmergencyCall);
+            }
+            Some(_) | None => self.handle_keyed(now, flow, invite, key),
         }
     }
 

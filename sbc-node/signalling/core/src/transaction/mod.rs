@@ -45,6 +45,7 @@ pub use ok_retransmit::{OkDue, OkRetransmit};
 pub use proxy::PROXY_TOKEN;
 pub use reply_route::{ReplyRoute, reply_route, reply_route_to_source};
 pub use server::RequestKey;
+pub use table::Quota;
 pub use types::{ClientId, ClientRequest, Event, Large, RespondError, ServerId, Stats, TableFull};
 
 #[cfg(test)]

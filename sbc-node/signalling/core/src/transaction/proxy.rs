@@ -13,7 +13,7 @@ use super::invite_server as ist;
 use super::layer::Due;
 use super::reply_route::{ReplyRoute, reply_route, reply_route_to_source};
 use super::server::{Key, RequestKey, ServerTimer};
-use super::{Config, ServerId, TransactionLayer};
+use super::{Config, Quota, ServerId, TransactionLayer};
 use crate::ids::{Branch, Ids};
 use crate::net::Flow;
 use crate::sip::{Message, Via};
@@ -66,8 +66,8 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Whether only the client transactions are left that are reserved for requests within dialogs.
-    pub fn is_short_of_clients(&self) -> bool {
-        self.clients.is_nearly_full()
+    /// Whether a request with this quota may take a client transaction.
+    pub fn has_room_for_client(&self, quota: Quota) -> bool {
+        self.clients.has_room(quota)
     }
 }

@@ -15,7 +15,7 @@ use super::matching::Fingerprint;
 use super::non_invite_server::{self as nist, NonInviteServer};
 use super::reply_route::reply_route;
 use super::timers::Timers;
-use super::{Event, RespondError, ServerId, TransactionLayer};
+use super::{Event, Quota, RespondError, ServerId, TransactionLayer};
 use crate::net::Flow;
 use crate::net::{Destination, SendError};
 use crate::sip::{self, HeaderName, Message, Method};
@@ -405,6 +405,7 @@ impl<O: Copy> TransactionLayer<O> {
         flow: Flow,
         message: Message,
         key: Fingerprint,
+        quota: Quota,
     ) {
         if let Some(&index) = self.by_fingerprint.get(&key) {
             self.stats.request_retransmissions += 1;
@@ -414,20 +415,13 @@ impl<O: Copy> TransactionLayer<O> {
             self.stats.request_retransmissions += 1;
             return self.answer_apart(&flow, &message, refusal);
         }
-        if !self.has_room(&message) {
+        if !self.servers.has_room(quota) {
             self.stats.refused_full += 1;
             return self.refuse_full(&flow, &message);
         }
         if let Some((id, merged)) = self.open_server(now, &flow, &message, key) {
             self.emit(Event::Request { id, flow, message, merged });
         }
-    }
-
-    /// Keeps room for requests within dialogs, so that a flood of new calls cannot stop existing
-    /// calls from ending.
-    fn has_room(&self, request: &Message) -> bool {
-        let in_dialog = request.to_tag().is_some();
-        !self.servers.is_full() && (in_dialog || !self.servers.is_nearly_full())
     }
 
     /// Starts a transaction for a request that did not pass through
@@ -439,8 +433,9 @@ impl<O: Copy> TransactionLayer<O> {
         flow: &Flow,
         request: &Message,
         key: RequestKey,
+        quota: Quota,
     ) -> Option<ServerId> {
-        let key = self.fingerprint(key, request).filter(|_| self.has_room(request))?;
+        let key = self.fingerprint(key, request).filter(|_| self.servers.has_room(quota))?;
         self.open_server(now, flow, request, key).map(|(id, _)| id)
     }
 

@@ -2,6 +2,37 @@
 
 use slab::Slab;
 
+use crate::sip::Message;
+
+/// The part of a table that a request may fill. A flood of new requests must leave room for emergency calls, and
+/// neither may keep existing calls from ending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quota {
+    /// Nine tenths.
+    NewRequest,
+    /// Half of the last tenth too.
+    EmergencyCall,
+    /// The whole table.
+    InDialog,
+}
+
+impl Quota {
+    /// The quota of a request that is not known as an emergency call.
+    pub fn of(request: &Message) -> Quota {
+        if request.to_tag().is_some() { Quota::InDialog } else { Quota::NewRequest }
+    }
+
+    /// Whether a table of `max` entries, of which `used` are taken, has room for the request.
+    pub fn has_room(self, used: usize, max: usize) -> bool {
+        let reserved = match self {
+            Quota::NewRequest => max / 10,
+            Quota::EmergencyCall => max / 20,
+            Quota::InDialog => 0,
+        };
+        used < max - reserved
+    }
+}
+
 /// A table of transactions. Callers check [`Table::is_full`] before an insert, because clients and
 /// servers react differently to a full table.
 #[derive(Debug)]
@@ -37,9 +68,8 @@ impl<T> Table<T> {
         self.slab.len() >= self.max.min(u32::MAX as usize)
     }
 
-    /// Whether only the last tenth is free, which is reserved for requests within dialogs.
-    pub(super) fn is_nearly_full(&self) -> bool {
-        self.is_full() || self.slab.len() >= self.max - self.max / 10
+    pub(super) fn has_room(&self, quota: Quota) -> bool {
+        !self.is_full() && quota.has_room(self.slab.len(), self.max)
     }
 
     /// Returns index and generation.

@@ -5,6 +5,9 @@
 //! The table also has the tenants whose phones have registered by a flow. That proves nothing, but
 //! chooses the realm of a challenge.
 //!
+//! An emergency call may come from another port or transport than the REGISTER, so each user is also noted for
+//! its host alone.
+//!
 //! Another SBC in front of this one has a connection for each of its shards. It shows by a
 //! [`FlowKey`] that they belong together.
 
@@ -43,6 +46,10 @@ enum Scope {
     KeysOfUser(u64),
     /// The users of this flow key, for anonymous requests.
     UsersOfKey(u64),
+    /// The flows of the user with this hash, by any transport.
+    UserAtHost(u64),
+    /// The phones of an IMS core, by any transport.
+    ImsAtHost,
 }
 
 /// A user on a flow.
@@ -52,9 +59,10 @@ struct Name {
     aor: u64,
     until: Instant,
     /// For a closed connection, the hash of its phone (see [`device`]). Among the keys of a user, a
-    /// [`FlowKey`]. For the phone of an IMS core, its key. Otherwise 0.
+    /// [`FlowKey`]. For the phone of an IMS core, its key. In the entries for a whole host, the hash of
+    /// the flow. Otherwise 0.
     device: u64,
-    /// Set in [`Scope::Ims`].
+    /// Set in [`Scope::Ims`] and [`Scope::ImsAtHost`].
     ims: Option<Arc<ImsPhone>>,
 }
 
@@ -110,6 +118,8 @@ const DENIED_MAX: usize = 4_096;
 #[derive(Debug)]
 pub struct Flows {
     stripes: Vec<Mutex<HashMap<Key, Names>>>,
+    /// The entries for whole hosts, which must not take the room of flows.
+    host_stripes: Vec<Mutex<HashMap<Key, Names>>>,
     hasher: DefaultHashBuilder,
     /// Maximum number of flows in one stripe.
     max: usize,
@@ -130,9 +140,10 @@ struct Denied {
 impl Flows {
     /// Holds about `max` flows.
     pub fn new(max: usize) -> Flows {
-        let stripes = (0..STRIPES).map(|_| Mutex::default()).collect();
+        let stripes = || (0..STRIPES).map(|_| Mutex::default()).collect();
         Flows {
-            stripes,
+            stripes: stripes(),
+            host_stripes: stripes(),
             hasher: DefaultHashBuilder::default(),
             max: max.div_ceil(STRIPES),
             denied: Mutex::default(),
@@ -146,13 +157,30 @@ impl Flows {
 
     fn with_key<R>(&self, key: Key, f: impl FnOnce(&mut HashMap<Key, Names>, Key) -> R) -> R {
         let at = usize::try_from(self.hasher.hash_one(key) % 64).unwrap_or(0);
-        let Some(stripe) = self.stripes.get(at) else { return f(&mut HashMap::new(), key) };
+        let is_of_host = matches!(key.3, Scope::UserAtHost(_) | Scope::ImsAtHost);
+        let stripes = if is_of_host { &self.host_stripes } else { &self.stripes };
+        let Some(stripe) = stripes.get(at) else { return f(&mut HashMap::new(), key) };
         f(&mut stripe.lock(), key)
     }
 
     /// Records that a user is registered on a flow until a time.
     pub fn insert(&self, flow: &Flow, aor: &str, until: Instant, now: Instant) {
         self.put(key_of(flow), Name::new(contact_key(aor), until, 0), now);
+        self.insert_at_host(flow, aor, until, now);
+    }
+
+    /// Records that a user is registered from the host of a flow until a time.
+    pub(super) fn insert_at_host(&self, flow: &Flow, aor: &str, until: Instant, now: Instant) {
+        let aor = contact_key(aor);
+        let name = Name::new(aor, until, self.hasher.hash_one(key_of(flow)));
+        self.put(host_key(flow, Scope::UserAtHost(aor)), name, now);
+    }
+
+    /// Whether a user is registered from the host of a flow, at any port and by any transport.
+    pub fn holds_at_host(&self, flow: &Flow, aor: &str, now: Instant) -> bool {
+        self.with_key(host_key(flow, Scope::UserAtHost(contact_key(aor))), |stripe, key| {
+            stripe.get(&key).is_some_and(|names| names.iter().any(|name| name.until > now))
+        })
     }
 
     /// Records that a phone of a tenant is registered on a flow until a time.
@@ -163,12 +191,24 @@ impl Flows {
     /// Records that an IMS core has registered a phone on a flow until a time.
     pub(super) fn insert_ims(&self, flow: &Flow, phone: ImsPhone, until: Instant, now: Instant) {
         let name = Name::new(contact_key(&phone.aor), until, phone.device);
-        self.put(ims_key(flow), Name { ims: Some(Arc::new(phone)), ..name }, now);
+        let name = Name { ims: Some(Arc::new(phone)), ..name };
+        let at_host = Name { device: self.hasher.hash_one(key_of(flow)), ..name.clone() };
+        self.put(ims_key(flow), name, now);
+        self.put(host_key(flow, Scope::ImsAtHost), at_host, now);
     }
 
     /// The phones that an IMS core has registered on a flow.
     pub fn ims_phones(&self, flow: &Flow, now: Instant) -> Vec<Arc<ImsPhone>> {
-        self.with_key(ims_key(flow), |stripe, key| {
+        self.ims_phones_of(ims_key(flow), now)
+    }
+
+    /// The phones that an IMS core has registered from the host of a flow, at any port and by any transport.
+    pub fn ims_phones_at_host(&self, flow: &Flow, now: Instant) -> Vec<Arc<ImsPhone>> {
+        self.ims_phones_of(host_key(flow, Scope::ImsAtHost), now)
+    }
+
+    fn ims_phones_of(&self, key: Key, now: Instant) -> Vec<Arc<ImsPhone>> {
+        self.with_key(key, |stripe, key| {
             let current = stripe.get(&key).into_iter().flatten().filter(|name| name.until > now);
             current.filter_map(|name| name.ims.clone()).collect()
         })
@@ -233,19 +273,29 @@ impl Flows {
     /// Removes a user from a flow, and from the closed connections of its host.
     pub fn remove(&self, flow: &Flow, aor: &str) {
         let name = contact_key(aor);
-        let remove = |stripe: &mut HashMap<Key, Names>, key| {
-            if let Some(names) = stripe.get_mut(&key) {
-                names.retain(|known| known.aor != name);
-                if names.is_empty() {
-                    stripe.remove(&key);
-                }
-            }
-        };
-        self.with(flow, remove);
-        self.with_key(ims_key(flow), remove);
+        let is_user = |known: &Name| known.aor == name;
+        self.remove_names(key_of(flow), is_user);
+        self.remove_names(ims_key(flow), is_user);
         if flow.transport.is_reliable() {
-            self.with_key(scoped(flow, Scope::Closed), remove);
+            self.remove_names(scoped(flow, Scope::Closed), is_user);
         }
+        // The user may have further phones at that host.
+        let device = self.hasher.hash_one(key_of(flow));
+        for scope in [Scope::UserAtHost(name), Scope::ImsAtHost] {
+            self.remove_names(host_key(flow, scope), |known| {
+                is_user(known) && known.device == device
+            });
+        }
+    }
+
+    fn remove_names(&self, key: Key, is_removed: impl Fn(&Name) -> bool) {
+        self.with_key(key, |stripe, key| {
+            let Some(names) = stripe.get_mut(&key) else { return };
+            names.retain(|known| !is_removed(known));
+            if names.is_empty() {
+                stripe.remove(&key);
+            }
+        });
     }
 
     /// Records that a user is registered until a time on all connections from the host of `flow`
@@ -333,6 +383,11 @@ fn scoped(flow: &Flow, scope: Scope) -> Key {
     (flow.interface, flow.transport, flow.remote.ip(), scope)
 }
 
+/// The key of an entry that holds for all transports.
+fn host_key(flow: &Flow, scope: Scope) -> Key {
+    (flow.interface, Transport::Udp, flow.remote.ip(), scope)
+}
+
 fn tenants_key(flow: &Flow) -> Key {
     scoped(flow, Scope::Tenants(flow.remote.port(), flow.conn))
 }
@@ -347,7 +402,7 @@ fn key_of(flow: &Flow) -> Key {
 
 /// The parts of a phone's Contact that stay the same when it connects again: user and host. Many
 /// phones write the port of the connection into it.
-fn device(contact: &str) -> Option<u64> {
+pub(super) fn device(contact: &str) -> Option<u64> {
     let uri = UriRef::parse(contact).ok()?;
     let host = uri.host().to_ascii_lowercase();
     Some(contact_key(&format!("{}@{host}", uri.user_decoded())).max(1))
@@ -365,6 +420,24 @@ mod tests {
             remote: ([192, 0, 2, 2], port).into(),
             conn: None,
         }
+    }
+
+    #[test]
+    fn a_user_is_known_at_its_host_while_one_of_its_flows_is() {
+        let flows = Flows::new(640);
+        let t0 = Instant::now();
+        let until = t0 + Duration::from_secs(60);
+        flows.insert(&flow(1), "a@x", until, t0);
+        flows.insert(&flow(2), "a@x", until, t0);
+        let moved = Flow { transport: Transport::Tcp, ..flow(3) };
+        let other_host = Flow { remote: ([192, 0, 2, 3], 1).into(), ..flow(1) };
+        flows.remove(&flow(1), "a@x");
+        assert!(flows.holds_at_host(&moved, "a@x", t0));
+        assert!(!flows.holds_at_host(&moved, "b@x", t0));
+        assert!(!flows.holds_at_host(&other_host, "a@x", t0));
+        assert!(!flows.holds_at_host(&moved, "a@x", until));
+        flows.remove(&flow(2), "a@x");
+        assert!(!flows.holds_at_host(&moved, "a@x", t0));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::aor::aor_of;
+use super::flows::device;
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
 
@@ -53,6 +54,11 @@ impl ImsPhone {
             (Ok(uri), Ok(held)) => uri.params().has("rc") && uri.is_equivalent(&held),
             (Err(_), _) | (_, Err(_)) => false,
         }
+    }
+
+    /// Whether a Contact has the user and host of the registered one. The port changes with the transport.
+    pub fn has_contact(&self, uri: &str) -> bool {
+        device(uri).is_some_and(|named| device(&self.contact) == Some(named))
     }
 
     fn may_be_from(&self, uri: UriRef<'_>) -> bool {

@@ -198,7 +198,9 @@ impl Registrar {
         let table = &self.bindings;
         let policy = &*self.policy;
         let repeat = || again() || register::is_repeat(table, policy, now, flow, message);
-        self.access(flow, message, Moment { now, now_s, salt }, repeat)
+        let access = self.access(flow, message, Moment { now, now_s, salt }, repeat)?;
+        self.check_cell(&access, message)?;
+        Ok(access)
     }
 
     /// The second half of [`Registrar::register`]: carries out the request of an authenticated
@@ -231,7 +233,8 @@ impl Registrar {
 
     /// Authenticates the sender of a request outside dialogs, for every method except REGISTER.
     /// From must be an address of the authenticated user (403) or anonymous, unless the user may call in
-    /// the name of others, or `foreign` lets all users do so.
+    /// the name of others, or `foreign` lets all users do so. `is_emergency` is asked only about a user of
+    /// another cell.
     ///
     /// # Errors
     /// The answer to send.
@@ -242,8 +245,15 @@ impl Registrar {
         now: Instant,
         (now_s, salt): (u64, u64),
         foreign: bool,
+        is_emergency: impl Fn() -> bool,
     ) -> Result<Access, RegistrarReply> {
         let access = self.access(flow, message, Moment { now, now_s, salt }, || false)?;
+        // The front sends an emergency call to another cell if the user's own is down.
+        if let Err(refusal) = self.check_cell(&access, message)
+            && !is_emergency()
+        {
+            return Err(refusal);
+        }
         if access != Access::Anyone {
             let from = message.from().ok().and_then(|f| f.uri().ok());
             let aor = from.and_then(|from| self.policy.domain_aliases.aor_of(&from));
@@ -309,11 +319,14 @@ impl Registrar {
         at: Moment,
         repeat: impl Fn() -> bool,
     ) -> Result<Access, RegistrarReply> {
-        let access = match &self.guard {
-            Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat)?,
-            None => Access::Anyone,
-        };
-        // The limits, settings and phones of a user are in its cell alone.
+        match &self.guard {
+            Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat),
+            None => Ok(Access::Anyone),
+        }
+    }
+
+    /// Refuses a user of another cell of the fleet. The limits, settings and phones of a user are in its cell alone.
+    fn check_cell(&self, access: &Access, message: &Message) -> Result<(), RegistrarReply> {
         if !self.policy.of_other_cells.is_empty() {
             let named =
                 self.policy.domain_aliases.resolve(remote::aor(message).unwrap_or_default());
@@ -322,7 +335,7 @@ impl Registrar {
                 return Err(RegistrarReply::new(403, "Name Your Domain"));
             }
         }
-        Ok(access)
+        Ok(())
     }
 
     /// The address of record and device that a request calls. `user` is the user part after number

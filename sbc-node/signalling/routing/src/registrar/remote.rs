@@ -182,6 +182,8 @@ pub(super) struct Remote {
     verdict: Option<(Box<str>, Option<Arc<User>>)>,
     /// The directory's challenges to the request that is being handled.
     pub(super) challenges: Vec<String>,
+    /// The directory has not answered about the request that is being handled.
+    has_failed: bool,
     /// The domains are tenants, so that several users may have one name.
     pub(super) tenants: bool,
 }
@@ -194,6 +196,7 @@ impl Remote {
             order: VecDeque::new(),
             verdict: None,
             challenges: Vec::new(),
+            has_failed: false,
             tenants: false,
         }
     }
@@ -251,7 +254,7 @@ impl Remote {
             }
             DirectoryReply::Wrong => self.verdict = Some((ask.response.clone(), None)),
             DirectoryReply::Challenge(values) => self.challenges.clone_from(values),
-            DirectoryReply::Unavailable => {}
+            DirectoryReply::Unavailable => self.has_failed = true,
         }
     }
 
@@ -263,6 +266,7 @@ impl Remote {
     pub(super) fn forget_verdict(&mut self) {
         self.verdict = None;
         self.challenges.clear();
+        self.has_failed = false;
     }
 
     fn keep(&mut self, now: Instant, name: &str, user: Option<Arc<User>>) {
@@ -286,6 +290,11 @@ impl Remote {
 }
 
 impl Registrar {
+    /// Whether the directory has not answered about the request that is being handled.
+    pub fn has_directory_failed(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| remote.has_failed)
+    }
+
     /// The lookup that tells the caller ID of a user that forwards or transfers a call. `None` if the
     /// user is known, or no directory can tell.
     pub fn missing_entry(&self, now: Instant, user: &UserId) -> Option<AskUser> {

@@ -140,13 +140,17 @@ impl Registrar {
         Some(register::called(&self.users, user, access.domain(&self.users)?))
     }
 
-    /// Notes the tenant of a user that is registered on a flow, for the realm of later challenges.
+    /// Notes that a user is registered on a flow: its tenant for the realm of later challenges, and its host
+    /// for an emergency call while the user directory does not answer.
     pub fn note_flow(&self, now: Instant, aor: &str, flow: &Flow) {
-        let Some(flows) = self.flows.as_ref().filter(|_| self.policy.tenants().len() > 1) else {
-            return;
-        };
+        let Some(flows) = &self.flows else { return };
         let until = now + Duration::from_secs(self.policy.expires_max.into());
-        flows.insert_tenant(flow, aor.rsplit('@').next().unwrap_or_default(), until, now);
+        if self.policy.tenants().len() > 1 {
+            flows.insert_tenant(flow, aor.rsplit('@').next().unwrap_or_default(), until, now);
+        }
+        if self.remote.is_some() {
+            flows.insert_at_host(flow, aor, until, now);
+        }
     }
 
     /// The address of record and device that a request names inside the sender's tenant. `user` is the

@@ -8,6 +8,7 @@ use super::rates::Price;
 use super::table::Table;
 use super::{Hop, Numbers, ProxyOptions, Redirecting, Reject, RouteQuery, Trunk};
 use crate::net::Mode;
+use crate::servers::Precedence;
 use crate::sip::{Method, bare_user};
 
 /// The routing of a call, in sentences.
@@ -36,7 +37,7 @@ impl Table {
                 format!("translate-in of {} makes {dialled} {}", source.name(), numbers.ruri);
             explanation.steps.push(step);
         }
-        let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+        let is_call = query.is_call();
         let is_emergency =
             query.emergency || self.is_emergency(&dialled) || self.is_emergency(&numbers.ruri);
         let redirecting = if is_call && source.config.mode == Mode::B2bua {
@@ -62,7 +63,7 @@ impl Table {
                 continue;
             }
             explanation.steps.push(describe(
-                self.peers(now, trunk).is_empty(),
+                self.peers(now, trunk, Precedence::of(is_call, is_emergency)).is_empty(),
                 (strategy, weight),
                 trunk,
                 &numbers,

@@ -16,6 +16,7 @@ use super::admission::CallLimits;
 use super::{Numbers, RouteQuery, Trunk};
 use crate::affinity::claim_of_trunk;
 use crate::net::Mode;
+use crate::servers::Precedence;
 use crate::sip::Method;
 
 /// The strategy by which a group orders its members.
@@ -107,7 +108,9 @@ pub(super) struct Seeker<'c> {
     pub(super) query: &'c RouteQuery<'c>,
     /// The mode of its source. Trunks of the other mode never get it.
     pub(super) mode: Mode,
-    pub(super) emergency: bool,
+    /// No full limit keeps it from a trunk.
+    pub(super) passes_limits: bool,
+    pub(super) precedence: Precedence,
     /// It gets a 302 with a signature.
     pub(super) is_signed: bool,
 }

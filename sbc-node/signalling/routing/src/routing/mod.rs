@@ -15,6 +15,7 @@ mod callers;
 mod core_registrar;
 mod destination;
 mod dialect;
+mod emergency;
 mod explain;
 mod forwardings;
 mod group;
@@ -59,7 +60,7 @@ use crate::affinity::Affinity;
 use crate::grounds::Grounds;
 use crate::net::{Flow, NextHop, ResolveQuery, Target, Transport};
 use crate::registrar::{ImsHop, KnownUsers};
-use crate::servers::Servers;
+use crate::servers::{Precedence, Servers};
 use crate::sip::Method;
 use crate::user_id::UserId;
 
@@ -72,6 +73,7 @@ pub use callers::{CallerLimit, CallerStatus, CallsBy};
 pub use core_registrar::{CoreRegistrar, ImsPolicy};
 pub use destination::Destination;
 pub use dialect::{CallerHeader, Dialect, DialledHeader, OwnUser, is_dialable};
+pub use emergency::{has_esnet, is_emergency};
 pub use explain::Explanation;
 pub use forwardings::Forwarding;
 pub use group::{GroupConfig, Member, Strategy};
@@ -95,7 +97,7 @@ pub use redirect::{Redirect, RedirectExtra, RedirectWith, Redirecting};
 pub use registration::{
     Account, RegisterConfig, Registration, RegistrationState, RegistrationStatus,
 };
-pub use request::{Unroutable, called, has_esnet, is_emergency, is_exempt};
+pub use request::{Unroutable, called};
 pub use route::{ProxyOptions, RouteConfig, RouteMatch, RouteTarget, UserMatch};
 pub use rows::{Assignment, BlockedCallers, NumberTable, ROWS_MAX, Rows, TableFull};
 pub use schedule::Schedule;
@@ -195,6 +197,10 @@ pub enum FromNames {
 }
 
 impl<'a> RouteQuery<'a> {
+    fn is_call(&self) -> bool {
+        self.method.is_none_or(|method| *method == Method::Invite)
+    }
+
     /// The [`Plan::tenant`] of a request that the routes have let pass.
     fn target_tenant(&self) -> Option<Box<str>> {
         if self.leaves_tenant { Some(self.ruri_host.into()) } else { self.tenant.map(Into::into) }
@@ -232,7 +238,7 @@ pub struct Plan {
     pub targets: SmallVec<[Hop; 1]>,
     /// The number that is called when all targets have failed.
     pub fallback: Option<Box<Fallback>>,
-    /// An emergency call, which no limit refuses.
+    /// An emergency call, which no state of the SBC refuses.
     pub emergency: bool,
     /// The route names the request's event package in `events`.
     pub names_event: bool,
@@ -472,8 +478,14 @@ impl Routing {
     }
 
     /// Puts the addresses that a target of a call resolved to into the order in which they are
-    /// tried. Those of servers that asked for no requests are left out.
-    pub fn arrange(&self, now: Instant, hop: &Hop, targets: &mut Vec<Target>) {
+    /// tried. See [`Servers::arrange`].
+    pub fn arrange(
+        &self,
+        now: Instant,
+        hop: &Hop,
+        precedence: Precedence,
+        targets: &mut Vec<Target>,
+    ) {
         // The contacts of phones are not servers.
         if hop.trunk.config.users {
             return;
@@ -481,14 +493,14 @@ impl Routing {
         let interface = hop.trunk.config.interface;
         let account = hop.trunk.account(&hop.numbers.from);
         let registered = account.map(|account| account.server);
-        self.servers().arrange(now, interface, registered, targets);
+        self.servers().arrange(now, interface, registered, precedence, targets);
     }
 
     /// Finds the hops for a request from `source`.
     ///
     /// Applies the inbound translation, selects the first matching route, applies its strip and
-    /// prefix, and then the outbound translation of each trunk. Trunks that are down, disabled or
-    /// full are skipped.
+    /// prefix, and then the outbound translation of each trunk. Trunks that are disabled are skipped. So are
+    /// those that are full or down, except for an emergency call.
     pub fn route(
         &mut self,
         now: Instant,
@@ -611,6 +623,8 @@ impl Routing {
     ) -> Result<Permit, Reject> {
         let pass = &mut self.pass(now, emergency, claims);
         let mut permit = match caller.trunk {
+            // The emergency calls of a disabled trunk are admitted too.
+            Some(source) if emergency => self.table.admit_by_limits(source, pass)?,
             Some(source) => self.table.admit(source, pass)?,
             None => Permit::none(),
         };

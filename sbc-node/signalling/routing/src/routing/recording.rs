@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use serde::Deserialize;
 
 use super::{Hop, Numbers, Table};
-use crate::servers::Availability;
+use crate::servers::{Availability, Precedence};
 
 /// Maximum number of recorders of one call at a time. Each takes two of the relay's streams for
 /// copies.
@@ -116,7 +116,7 @@ impl Table {
         let trunks = recorder.trunks.iter().filter_map(|name| self.trunk_by_name(name));
         let mut hops = Vec::new();
         for trunk in trunks.filter(|trunk| trunk.is_enabled()) {
-            for (availability, peer) in self.peers(now, trunk) {
+            for (availability, peer) in self.peers(now, trunk, Precedence::OrdinaryCall) {
                 let hop = Hop {
                     trunk: trunk.clone(),
                     peer,

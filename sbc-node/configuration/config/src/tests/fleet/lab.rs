@@ -149,7 +149,7 @@ impl Lab {
         self.feed(node, Input::Message { flow, data });
     }
 
-    fn feed(&mut self, at: usize, input: Input) {
+    pub(super) fn feed(&mut self, at: usize, input: Input) {
         let node = &mut self.nodes[at];
         if node.is_dead {
             return;

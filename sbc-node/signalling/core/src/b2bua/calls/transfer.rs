@@ -16,6 +16,7 @@ use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::in_dialog::commit;
 use crate::b2bua::in_dialog::transfer::{confirm, write_hand_over};
+use crate::b2bua::inbound::emergency::may_begin_call;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::message::{body, numbers};
 use crate::b2bua::offer_answer::transfer::{connect, with_own_keys};
@@ -29,7 +30,7 @@ use crate::contract::{
 };
 use crate::dialog::Dialog;
 use crate::media::Side;
-use crate::routing::{Field, Plan};
+use crate::routing::{Field, Plan, called};
 
 /// The time between the CANCEL of a call that rings and the new call to the same phones. A phone with
 /// one line is busy until it has ended the first.
@@ -287,7 +288,9 @@ impl CallTable {
 
     fn call_target(&mut self, cx: &mut Cx<'_>, begin: Begin) {
         let by = begin.by;
-        let is_closed = cx.env.node.is_draining || self.len() >= cx.env.config.calls.max_calls;
+        let target = begin.invite.request_uri().map_or("", called);
+        let is_emergency = cx.env.routing.table().is_emergency_from(&begin.owner.trunk, target);
+        let is_closed = !may_begin_call(cx, self.len(), is_emergency);
         // A node that drains, or that is full of callers who wait, must still serve them.
         if is_closed && self.get(by).is_none_or(|call| call.waiting_room().is_none()) {
             self.with(cx, by, |call, cx| call.transfer_failed(cx, 503));

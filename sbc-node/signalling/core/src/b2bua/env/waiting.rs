@@ -43,7 +43,7 @@ pub(crate) struct Candidate {
     pub(crate) sender: Sender,
     /// The user part that is asserted for a user.
     pub(crate) asserted: Option<String>,
-    /// The number was that of an emergency service before it was translated.
+    /// The caller has dialled an emergency call, whatever the script makes of its number.
     pub(crate) emergency: bool,
     pub(crate) findings: Findings,
     pub(crate) decision: Decision,

@@ -20,7 +20,7 @@ use crate::b2bua::setup::pickup::slot_of;
 use crate::b2bua::setup::redirect::is_ours;
 use crate::b2bua::view::{CallView, CallViews};
 use crate::b2bua::waiting::replaces::find_anywhere;
-use crate::contract::{DialogName, Replaced};
+use crate::contract::{CalledNumber, DialogName, Replaced};
 use crate::media::Side;
 use crate::registrar::is_public_number;
 use crate::routing::{Transfers, Trunk, TrunkConfig};
@@ -195,6 +195,37 @@ impl Bridge<'_> {
         self.answer(cx, side, pending, 202, &[]);
     }
 
+    /// Whether the REFER that `by` has sent on `side` connects somebody with the emergency services.
+    fn connects_emergency(
+        &self,
+        cx: &Cx<'_>,
+        (side, by): (Side, &Originator),
+        refer: &Message,
+        referral: &Referral,
+    ) -> bool {
+        let names = |uri: UriRef<'_>| names_emergency(cx, by, refer, uri);
+        let is_emergency = |called: &CalledNumber| {
+            cx.env.routing.table().is_emergency(&called.sent)
+                || UriRef::parse(&called.dialled).is_ok_and(names)
+        };
+        match referral {
+            Referral::Blind | Referral::Ringing(_) => {
+                let refer_to = refer.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
+                let uri = refer_to.and_then(|value| value.uri().ok());
+                uri.is_some_and(|uri| names(referral.target(cx, by.trunk(), uri)))
+            }
+            // Its URI says nothing about the party that it connects. The REFER may come in either of the two
+            // calls (RFC 5589 §7.2).
+            Referral::Attended(replaced) => {
+                let facts = self.view().facts;
+                replaced.called.as_deref().is_some_and(is_emergency)
+                    || (side == Side::A
+                        && is_emergency(&CalledNumber::new(facts.dialled(), facts.billing())))
+            }
+            Referral::Unknown => false,
+        }
+    }
+
     /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
         &mut self,
@@ -216,14 +247,12 @@ impl Bridge<'_> {
         if way == Initiation::BotTransfer && target.is_some_and(is_cancel) {
             return self.cancel_transfer(cx, side, &pending);
         }
-        // An attended transfer calls nobody, so it would not come to the gate. Its URI says nothing about
-        // the party that it connects.
-        if way == Initiation::Transfer && referrer.is_shut_out(cx, way) {
-            let is_emergency = matches!(referral, Referral::Blind)
-                && target.is_some_and(|uri| names_emergency(cx, &referrer, &pending.request, uri));
-            if !is_emergency {
-                return self.answer(cx, side, &pending, 403, &[]);
-            }
+        // An attended transfer calls nobody, so it would not come to the gate.
+        let is_shut_out = way == Initiation::Transfer && referrer.is_shut_out(cx, way);
+        if is_shut_out
+            && !self.connects_emergency(cx, (side, &referrer), &pending.request, &referral)
+        {
+            return self.answer(cx, side, &pending, 403, &[]);
         }
         match from.trunk.config.transfers {
             _ if referral.leaves_place(self.view()) => {
@@ -235,6 +264,10 @@ impl Bridge<'_> {
             }
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
             Transfers::CarryOut => return self.carry_out(cx, side, &pending, referral),
+            // The other side would call the URI in Refer-To, which need not be the number of the emergency call.
+            Transfers::Pass if is_shut_out && matches!(referral, Referral::Attended(_)) => {
+                return self.carry_out(cx, side, &pending, referral);
+            }
             // A phone of another tenant would call the target within that tenant, and at that
             // tenant's cost.
             Transfers::Pass if tenancy::are_apart(cx, from.user.as_ref(), to.user.as_ref()) => {

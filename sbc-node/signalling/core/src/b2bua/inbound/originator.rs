@@ -12,7 +12,7 @@ use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
 use crate::registrar::{ImsCaller, is_public_number};
-use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk, is_exempt};
+use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk};
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::user_id::UserId;
 
@@ -175,7 +175,8 @@ impl Originator {
             Refuse::new(status, reason)
         })?;
         self.present_caller(cx, &mut query, message);
-        query.emergency = is_exempt(message, self.owner.trunk.config.users || writer.config.users);
+        query.emergency =
+            self.owner.trunk.marks_emergency(message) && writer.marks_emergency(message);
         query.user = self.owner.user.as_ref();
         query.tenant = self.tenant(cx);
         // A request to our Contact at a core registrar is for a user of the domain in `rd`. A phone cannot

@@ -30,7 +30,7 @@ use crate::dialog::Dialog;
 use crate::net::{INTERNAL, NextHop, Target};
 use crate::registrar::LocatedContact;
 use crate::routing::{Field, Plan, RouteQuery, Transfers, Trunk};
-use crate::servers::Server;
+use crate::servers::{Precedence, Server};
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, escape_user, parse};
 use crate::user_id::UserId;
 
@@ -384,7 +384,7 @@ impl Relays {
         let Some(relay) = self.get(index, number) else { return };
         let mut targets = result.unwrap_or_default();
         if let Some(hop) = relay.plan.targets.get(relay.hop) {
-            cx.env.routing.arrange(cx.now, hop, &mut targets);
+            cx.env.routing.arrange(cx.now, hop, Precedence::OtherRequest, &mut targets);
         }
         relay.addresses = targets.into_iter().take(4).rev().collect();
         self.next(cx, index as usize);

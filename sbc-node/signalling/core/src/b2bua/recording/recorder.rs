@@ -13,7 +13,7 @@ use crate::b2bua::message::wire;
 use crate::contract::{RecordingFailure, RecordingState, RecordingTarget, ResolveError, ResolveId};
 use crate::net::{Host, NextHop, Target};
 use crate::routing::{Claims, Hop, Plan, RECORDERS_MAX, RecordMode};
-use crate::servers::Server;
+use crate::servers::{Precedence, Server};
 use crate::sip::escape_user;
 use crate::siprec::{Metadata, Snapshot};
 
@@ -115,7 +115,7 @@ impl Recorder {
         hop: &Hop,
         mut targets: Vec<Target>,
     ) -> Result<(), Failed> {
-        cx.env.routing.arrange(cx.now, hop, &mut targets);
+        cx.env.routing.arrange(cx.now, hop, Precedence::OrdinaryCall, &mut targets);
         if targets.is_empty() {
             return Err(RecordingFailure::RecorderUnreachable.into());
         }

@@ -1,5 +1,6 @@
-//! Subscriptions to a shared line, on the shard of its user. One for `line-seize` begins only when the cluster has
-//! given the phone its key.
+//! Subscriptions to a shared line, on the shard of its user. One for `line-seize` waits until the cluster has
+//! given the phone its key. If the cluster cannot decide, it begins without a key: the phone needs it for a dial
+//! tone, and may be about to dial an emergency number.
 
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::message::wire;
@@ -26,6 +27,7 @@ pub(crate) fn serve(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: Box<Ask>) {
         Ok(None) => super::answer(cx, &ask),
         Ok(Some(question)) => match cx.ask(Question::Line(question), Waiter::Seizure(asker, ask)) {
             Ok(()) => return,
+            Err(Waiter::Seizure(_, ask)) => return decided(cx, asker, &ask, LineReply::Undecided),
             Err(_) => not_granted(),
         },
         Err(refusal) => refusal,
@@ -72,7 +74,7 @@ fn holder(cx: &Cx<'_>, subscribe: &Message) -> Option<Holder> {
 
 /// Takes the switchboard's reply to a seizure.
 pub(crate) fn decided(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: &Ask, decision: LineReply) {
-    if decision != LineReply::Granted {
+    if decision == LineReply::Busy {
         return reply(cx, asker, not_granted());
     }
     let mut answer = super::answer(cx, ask);

@@ -27,7 +27,7 @@ use crate::grounds::LimitReached;
 use crate::media::Side;
 use crate::net::{NextHop, SendError, Target};
 use crate::routing::{Hop, MediaSecurity, TrunkConfig};
-use crate::servers::Server;
+use crate::servers::{Precedence, Server};
 use crate::sip::{self, HeaderName, Lines, MAX_FORWARDS, Message, Method, UriRef};
 
 /// Resolved addresses tried for each target at most.
@@ -61,7 +61,8 @@ impl Dialer<'_> {
             Ok(targets) if targets.is_empty() => AttemptCause::Unreachable,
             Ok(mut targets) => {
                 if attempt.contact.is_none() {
-                    cx.env.routing.arrange(cx.now, hop, &mut targets);
+                    let precedence = Precedence::of(true, self.setup.search.plan.emergency);
+                    cx.env.routing.arrange(cx.now, hop, precedence, &mut targets);
                 }
                 attempt.addresses = targets.into_iter().take(MAX_ADDRESSES).rev().collect();
                 if !attempt.addresses.is_empty() {

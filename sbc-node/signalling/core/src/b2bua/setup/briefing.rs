@@ -15,8 +15,7 @@ impl Candidate {
         briefing: Box<Briefing>,
         calls: usize,
     ) -> Option<NewCall> {
-        if let Err(refuse) = invite::check(cx, &self.request.incoming(), &self.sender.trunk, calls)
-        {
+        if let Err(refuse) = invite::check(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
         // A bot that is full must still get rid of its callers, so its own limit only counts the call.

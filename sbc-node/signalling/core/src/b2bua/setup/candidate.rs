@@ -20,7 +20,7 @@ use crate::b2bua::message::{body, dialect, numbers};
 use crate::b2bua::view::CallViews;
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::net::INTERNAL;
-use crate::routing::{Claims, Field, RejectCause, Trunk, is_exempt};
+use crate::routing::{Claims, Field, RejectCause};
 use crate::rules::{Draft, Name, Part};
 use crate::script::{Hook, HookResult, Scene, Vars};
 use crate::sip::{HeaderName, Message, UriRef};
@@ -53,7 +53,7 @@ impl Candidate {
         tenancy::name_tenant(cx, &originator, &mut request.message);
         let named = request.message.clone();
         let asserted = sender.asserted(&named);
-        let emergency = is_emergency(cx, &sender.trunk, &named);
+        let emergency = cx.env.routing.table().is_emergency_invite(&sender.trunk, &named);
         numbers::internationalise(&mut request.message, &sender.trunk.config, Field::ALL);
         let id = match request.flow.local == INTERNAL {
             true => internal_call_id(cx.ids().hints(), received.call_id().unwrap_or_default()),
@@ -85,7 +85,6 @@ impl Candidate {
         }
         if let Err(refuse) = blocked::check(cx, &candidate)
             && !emergency
-            && !is_emergency(cx, &candidate.sender.trunk, &candidate.request.message)
         {
             return candidate.refuse_audibly(cx, refuse, calls.len());
         }
@@ -114,8 +113,7 @@ impl Candidate {
         if let Err(refuse) = invite::check_before_routing(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
-        let trunk = &self.sender.trunk;
-        if !screened || self.emergency || is_emergency(cx, trunk, &self.request.message) {
+        if !screened || self.emergency {
             return self.run_script(cx, calls);
         }
         let question = Question::Screen(self.subject());
@@ -188,6 +186,7 @@ impl Candidate {
                 candidate.scripted(cx, result, calls)
             }
             HookResult::Failed(None) => self.admit(cx, calls),
+            HookResult::Failed(Some(_)) if self.emergency => self.admit(cx, calls),
             HookResult::Failed(Some(status)) => {
                 let cause = Some(RejectCause::Script);
                 self.refused(cx, Refuse { cause, ..Refuse::new(status, "") })
@@ -253,7 +252,7 @@ impl Candidate {
             && why.headers.is_empty()
             && !why.cause.is_some_and(RejectCause::is_of_guard)
             && body::sdp(&self.request.message).is_some()
-            && invite::check(cx, &self.request.incoming(), trunk, calls).is_ok();
+            && invite::check(cx, &self, calls).is_ok();
         if !is_audible {
             return self.refused(cx, why);
         }
@@ -293,12 +292,6 @@ fn expand(cx: &Cx<'_>, user: &str, message: &mut Message) {
     {
         *message = changed;
     }
-}
-
-fn is_emergency(cx: &Cx<'_>, from: &Trunk, message: &Message) -> bool {
-    let user = message.request_uri().ok().and_then(|uri| uri.user());
-    is_exempt(message, from.config.users)
-        || user.is_some_and(|user| cx.env.routing.table().is_emergency(user))
 }
 
 impl Candidate {

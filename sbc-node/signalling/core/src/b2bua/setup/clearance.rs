@@ -177,9 +177,13 @@ pub(crate) fn names_emergency(
 ) -> bool {
     let uri = target.as_str().split('?').next().unwrap_or_default();
     let Ok(invite) = readdressed(cx, by, request, uri) else { return false };
+    cx.env.routing.table().is_emergency(called(target)) || is_for_emergency(cx, by, &invite)
+}
+
+/// Whether routing takes a readdressed INVITE of `by` for an emergency call.
+fn is_for_emergency(cx: &Cx<'_>, by: &Originator, invite: &Message) -> bool {
     let table = cx.env.routing.table();
-    table.is_emergency(called(target))
-        || by.query(cx, &invite).is_ok_and(|query| table.is_emergency_call(by.trunk(), &query))
+    by.query(cx, invite).is_ok_and(|query| table.is_emergency_call(by.trunk(), &query))
 }
 
 /// Runs `on_request` for a call that `user` causes.
@@ -225,6 +229,9 @@ fn scripted(
                 break decision;
             }
             HookResult::Failed(None) => break Decision::None,
+            HookResult::Failed(Some(_)) if is_for_emergency(cx, by, &invite) => {
+                break Decision::None;
+            }
             HookResult::Failed(Some(status)) => {
                 break Decision::Reject { status, reason: "".into() };
             }

@@ -44,7 +44,7 @@ pub(super) fn carry_out(
     code: &Code,
     calls: usize,
 ) -> Option<NewCall> {
-    let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
+    let checked = invite::check(cx, &candidate, calls);
     let done = checked.and_then(|()| match code {
         Code::Settings(wish) => {
             change(cx, &candidate.originator(), &candidate.request.message, wish)

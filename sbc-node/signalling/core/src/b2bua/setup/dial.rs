@@ -16,6 +16,7 @@ use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, Initiation, Leg, Negotiation, Owner, Referred, Setup,
 };
 use crate::b2bua::env::{Cx, GroupState, new_call_id, queue_plan};
+use crate::b2bua::inbound::emergency::may_begin_call;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::permission::first_trunk;
 use crate::b2bua::message::uas::uas_dialog;
@@ -82,11 +83,17 @@ impl Dial {
         if !UserSettings::is_target(&self.to) {
             return Err(NotDialled::Target);
         }
-        if cx.env.node.is_draining || calls >= config.calls.max_calls {
+        let table = cx.env.routing.table();
+        let number = self.to.split('@').next().unwrap_or_default();
+        let is_emergency =
+            first_trunk(cx).is_some_and(|trunk| table.is_emergency_from(trunk, number));
+        if !may_begin_call(cx, calls, is_emergency) {
             return Err(NotDialled::Full);
         }
         let id = new_call_id(cx);
-        let first = First::new(cx, &aor, &self.to).ok_or(NotDialled::NoRegistrar)?;
+        let mut first = First::new(cx, &aor, &self.to).ok_or(NotDialled::NoRegistrar)?;
+        // No limit may keep the user's phones from ringing, or the emergency call is never made.
+        first.plan.emergency |= is_emergency;
         // A locked user has no phone that could ring, so an emergency number changes nothing.
         if first.user.is_shut_out(cx, Initiation::ClickToDial) {
             return Err(NotDialled::Locked);

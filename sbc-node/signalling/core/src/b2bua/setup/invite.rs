@@ -9,7 +9,7 @@ use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
     Owner, Peer, QueueStay, Redirections, Setup,
 };
-use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
+use crate::b2bua::env::{Candidate, Cx, GroupState, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::inbound::permission;
@@ -218,14 +218,9 @@ fn lead_to_caller(
 }
 
 /// Checks that do not depend on where the call goes.
-pub(crate) fn check(
-    cx: &Cx<'_>,
-    incoming: &Incoming<'_>,
-    trunk: &Trunk,
-    calls: usize,
-) -> Result<(), Refuse> {
-    check_arrival(cx, incoming, calls)?;
-    check_demands(incoming.message, trunk)
+pub(crate) fn check(cx: &Cx<'_>, candidate: &Candidate, calls: usize) -> Result<(), Refuse> {
+    check_arrival(cx, candidate, calls)?;
+    check_demands(&candidate.request.message, &candidate.sender.trunk)
 }
 
 /// Like [`check`], but a redirect server ignores what it does not understand (RFC 3261 §8.3). If the
@@ -238,10 +233,9 @@ pub(super) fn check_before_routing(
     candidate: &Candidate,
     calls: usize,
 ) -> Result<Option<Refuse>, Refuse> {
-    let incoming = candidate.request.incoming();
     let trunk = &candidate.sender.trunk;
-    check_arrival(cx, &incoming, calls)?;
-    let Err(refuse) = check_demands(incoming.message, trunk) else { return Ok(None) };
+    check_arrival(cx, candidate, calls)?;
+    let Err(refuse) = check_demands(&candidate.request.message, trunk) else { return Ok(None) };
     if candidate.redirect.is_some() || cx.env.routing.table().may_redirect(trunk) {
         Ok(Some(refuse))
     } else {
@@ -257,12 +251,13 @@ fn check_demands(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
 }
 
 /// The checks that also apply to an INVITE which is redirected.
-fn check_arrival(cx: &Cx<'_>, incoming: &Incoming<'_>, calls: usize) -> Result<(), Refuse> {
+fn check_arrival(cx: &Cx<'_>, candidate: &Candidate, calls: usize) -> Result<(), Refuse> {
+    let incoming = candidate.request.incoming();
     let message = incoming.message;
     let policy = &cx.env.config.calls;
     let retry = || policy.retry_after_s.to_string();
     match cx.group_state(&incoming.flow) {
-        GroupState::Here if cx.env.node.is_draining => {
+        GroupState::Here if cx.env.node.is_draining && !candidate.emergency => {
             return Err(Refuse::with(503, "Shutting Down", HeaderName::RetryAfter, retry()));
         }
         // No Retry-After: it would keep the peer away from the address's next holder too (RFC 3261
@@ -283,7 +278,7 @@ fn check_arrival(cx: &Cx<'_>, incoming: &Incoming<'_>, calls: usize) -> Result<(
     if remote_target(message).is_none() {
         return Err(Refuse::new(400, "Bad Request: no usable Contact"));
     }
-    if calls >= policy.max_calls {
+    if !policy.has_room(calls, candidate.emergency) {
         let refuse = Refuse::with(503, "Too Many Calls", HeaderName::RetryAfter, retry());
         let cause = Some(RejectCause::MaxCalls);
         let note = format!("limit of the node: {} calls for each shard", policy.max_calls);

@@ -122,8 +122,7 @@ pub(super) fn begin(
     mut candidate: Box<Candidate>,
     query: PickupQuery,
 ) -> Option<NewCall> {
-    let incoming = candidate.request.incoming();
-    if let Err(refuse) = invite::check(cx, &incoming, &candidate.sender.trunk, calls.len()) {
+    if let Err(refuse) = invite::check(cx, &candidate, calls.len()) {
         return candidate.refused(cx, refuse);
     }
     let stage = PickupStage::Searching(None);

@@ -12,6 +12,8 @@ use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{
     Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
+use crate::b2bua::inbound::emergency::{emergency_caller_at_host, user_at_host};
+use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::message::{identity, wire};
 use crate::b2bua::refused;
 use crate::contract::{Input, Locate};
@@ -46,7 +48,14 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
     let Some(registrar) = &cx.users.registrar else {
         return Err(cx.env.routing.unknown_source().into());
     };
-    if let Some(sender) = behind_core(cx, registrar, incoming) {
+    let message = incoming.message;
+    let is_emergency = || cx.env.routing.table().is_emergency_invite(&trunk, message);
+    let mut at_core = behind_core(cx, registrar, incoming);
+    let has_cores = !registrar.policy().upstream.is_empty();
+    if has_cores && matches!(at_core, None | Some(BehindCore::Unknown)) && is_emergency() {
+        at_core = behind_core_at_host(cx, incoming, at_core);
+    }
+    if let Some(sender) = at_core {
         return match sender {
             BehindCore::Known => {
                 let user = identity::named(incoming.message);
@@ -60,10 +69,22 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             BehindCore::Unknown => Err(Refuse::new(403, "Register First")),
         };
     }
-    let message = incoming.message;
+    if registrar.has_directory_failed()
+        && let Some(user) = emergency_caller_at_host(cx, &incoming.flow, message)
+    {
+        let caller_id = caller_id_of(cx, &UserId::new(&*user));
+        return Ok(Sender { user: Some(user), caller_id, ..trunk.into() });
+    }
     let fresh = (now_s, salt);
     let foreign = trunk.config.foreign_callers;
-    match registrar.authenticate_sender(&incoming.flow, message, cx.now, fresh, foreign) {
+    match registrar.authenticate_sender(
+        &incoming.flow,
+        message,
+        cx.now,
+        fresh,
+        foreign,
+        is_emergency,
+    ) {
         Ok(access) => {
             refused::challenge_answered(cx, &incoming.flow, message);
             let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
@@ -152,6 +173,33 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
         Some(_) if aor.as_deref().is_some_and(can_prove) => None,
         Some(_) => Some(BehindCore::Unknown),
     }
+}
+
+/// Finds the sender of an emergency call among the phones that a core has registered from the same host. A NAT
+/// may have given the phone another port, and a large INVITE comes by TCP (RFC 3261 §18.1.1). `by_flow` is the
+/// result of [`behind_core`], which stays if no such phone is found.
+fn behind_core_at_host(
+    cx: &Cx<'_>,
+    incoming: &Incoming<'_>,
+    by_flow: Option<BehindCore>,
+) -> Option<BehindCore> {
+    let config = cx.env.config.registrar.as_ref()?;
+    let message = incoming.message;
+    let is_nameless = identity::is_nameless(message);
+    let mut phones = config.flows.ims_phones_at_host(&incoming.flow, cx.now);
+    if is_nameless {
+        // Many phones may share the host, and only the Contact tells which of them calls.
+        let contact = wire::contact(message).map_or("", |contact| contact.uri_str);
+        phones.retain(|phone| phone.has_contact(contact));
+    }
+    if let Some(caller) = ImsCaller::of(&phones, message, is_nameless) {
+        return Some(BehindCore::Ims(caller));
+    }
+    // A sender that the SBC can authenticate itself is challenged as usual.
+    if by_flow.is_some() && user_at_host(cx, &incoming.flow, message).is_some() {
+        return Some(BehindCore::Known);
+    }
+    by_flow
 }
 
 /// The trunk of a request to the Contact that we registered there. Only that trunk

@@ -4,7 +4,7 @@
 use crate::b2bua::call::{Fork, Leg, Phase};
 use crate::b2bua::env::Cx;
 use crate::b2bua::view::CallViews;
-use crate::contract::{DialogName, Replaced, RingingCall};
+use crate::contract::{CalledNumber, DialogName, Replaced, RingingCall};
 use crate::media::Side;
 use crate::transaction::ServerId;
 use crate::user_id::UserId;
@@ -81,7 +81,19 @@ fn find_answered(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Opti
     let shard = Some(cx.env.node.shard());
     let (near, far) = (of(side), of(side.other()));
     let offer = call.facts.billing().offer();
-    Some(Replaced { near, far, partner, users, ringing, shard, offer, ..Replaced::default() })
+    let called = (side == Side::A)
+        .then(|| Box::new(CalledNumber::new(call.facts.dialled(), call.facts.billing())));
+    Some(Replaced {
+        near,
+        far,
+        partner,
+        users,
+        ringing,
+        shard,
+        offer,
+        called,
+        ..Replaced::default()
+    })
 }
 
 /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were

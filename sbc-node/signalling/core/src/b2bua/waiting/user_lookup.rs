@@ -3,6 +3,7 @@
 
 use crate::b2bua::call::CallKey;
 use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, Waiter, WaitsFor, users_trunk};
+use crate::b2bua::inbound::emergency::emergency_caller_at_host;
 use crate::b2bua::inbound::refusal::refuse_call;
 use crate::contract::{Output, ResolveId};
 use crate::registrar::DirectoryReply;
@@ -17,6 +18,10 @@ const RETRY_AFTER_S: u32 = 5;
 pub(crate) fn wait(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRequest> {
     let Some(registrar) = &cx.users.registrar else { return Some(request) };
     let Some(policy) = registrar.remote() else { return Some(request) };
+    // An emergency call goes on after its lookup has failed.
+    if registrar.has_directory_failed() {
+        return Some(request);
+    }
     let now_s = cx.unix_ms() / 1_000;
     let flow = &request.flow;
     let message = &request.message;
@@ -26,7 +31,9 @@ pub(crate) fn wait(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRe
     let Some(ask) = registrar.missing_user(flow, message, cx.now, now_s) else {
         return Some(request);
     };
-    if cx.env.waiters.count(WaitsFor::User) >= policy.waiting_max {
+    if cx.env.waiters.count(WaitsFor::User) >= policy.waiting_max
+        && emergency_caller_at_host(cx, flow, message).is_none()
+    {
         let status = policy.unavailable;
         cx.env.stats.unasked += 1;
         refuse(cx, &request.incoming(), status);
@@ -47,7 +54,9 @@ pub(crate) fn found(
     let (request, ask) = *lookup;
     // A new configuration may have removed the external system in the meantime.
     let policy = cx.users.registrar.as_ref().and_then(|r| r.remote());
-    if let (Some(policy), DirectoryReply::Unavailable) = (policy, found) {
+    if let (Some(policy), DirectoryReply::Unavailable) = (policy, found)
+        && emergency_caller_at_host(cx, &request.flow, &request.message).is_none()
+    {
         let status = policy.unavailable;
         cx.env.stats.unasked += 1;
         refuse(cx, &request.incoming(), status);
@@ -82,6 +91,8 @@ pub(crate) fn caller_id_found(
     let (call, ask) = cx.env.waiters.take_forwarder(id)?;
     if let Some(registrar) = &mut cx.users.registrar {
         registrar.learned(cx.now, &ask, found);
+        // No request waits for this answer, so the next one must not take it for its own.
+        registrar.forget_verdict();
     }
     Some(call)
 }

@@ -34,6 +34,7 @@ mod early;
 mod early_adopt;
 mod early_dialogs;
 mod early_media;
+mod emergency;
 mod emergency_marks;
 mod failover_by_progress;
 mod far_transfers;

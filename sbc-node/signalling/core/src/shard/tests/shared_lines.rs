@@ -498,13 +498,17 @@ fn a_user_without_a_shared_line_gets_489() {
 }
 
 #[test]
-fn without_a_majority_no_key_is_granted_and_calls_go_on() {
+fn without_a_majority_a_seizure_gives_a_dial_tone_but_no_key_and_calls_go_on() {
     let mut o = Office::new();
     o.c.lines.is_cut_off = true;
     let call_id =
         o.sends_as(A100, FRONT, "SUBSCRIBE", LINE, &format!("Event: line-seize\n{}", key(1, "")));
     o.c.wait_s(3);
-    assert_eq!(o.response(FRONT, &call_id).status(), Some(480));
+    let ok = o.response(FRONT, &call_id);
+    assert_eq!(ok.status(), Some(200));
+    o.c.wait_s(1);
+    assert!(o.state_of(FRONT, &ok).starts_with("active"));
+    assert_eq!(o.c.lines.board.appearances().count(), 0);
     o.dials(FRONT, OUTSIDE, &key(1, ""));
     o.invite(CARRIER);
     o.c.caller("100");

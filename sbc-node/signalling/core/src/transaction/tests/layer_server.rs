@@ -5,7 +5,7 @@ use super::harness::{Bench, flow, parse};
 use crate::contract::{Destination, SendError};
 use crate::net::Transport::{self, Tcp, Udp};
 use crate::sip::HeaderName;
-use crate::transaction::{Config, Event, RespondError};
+use crate::transaction::{Config, Event, Quota, RespondError};
 
 fn request(method: &str, transport: Transport, extra: &str) -> String {
     let transport = transport.via_token();
@@ -295,7 +295,7 @@ fn rfc3261_8_2_7_a_request_answered_apart_has_a_transaction_only_where_one_is_be
         b.layer.answer_apart(&flow(Udp), &message, answer.clone());
         assert!(!b.layer.is_retransmission(&message) && b.layer.stats().servers == 0);
         let now = b.now();
-        let id = b.layer.begin(now, &flow(Udp), &message, key).expect("room");
+        let id = b.layer.begin(now, &flow(Udp), &message, key, Quota::NewRequest).expect("room");
         b.layer.respond(now, id, 200, answer).expect("alive");
         assert!(b.layer.is_retransmission(&message));
         // The transaction answers the retransmission.
@@ -304,7 +304,7 @@ fn rfc3261_8_2_7_a_request_answered_apart_has_a_transaction_only_where_one_is_be
         // For another request there is no room, and no response is sent for it.
         let other = parse(text.replace("Kpeer", "Kother").as_bytes());
         let key = b.layer.key(&other);
-        assert!(b.layer.begin(now, &flow(Udp), &other, key).is_none());
+        assert!(b.layer.begin(now, &flow(Udp), &other, key, Quota::NewRequest).is_none());
         assert_eq!((b.sent.len(), b.layer.stats().refused_full), (3, 0));
         b.run_dry();
         assert!(!b.layer.is_retransmission(&message) && b.layer.stats().servers == 0);

@@ -18,7 +18,7 @@ use crate::net::{DomainId, Flow, InterfaceId, Target};
 use crate::routing::{
     Hop, Numbers, Plan, ProxyOptions, Reject, RejectCause, RouteQuery, Trunk, TrunkId,
 };
-use crate::servers::{Availability, Server};
+use crate::servers::{Availability, Precedence, Server};
 use crate::sip::percent_decode;
 
 /// The name of the route in the events of a front.
@@ -129,7 +129,7 @@ impl Table {
             tried += usize::from(trunk.is_up());
             let mut peers = match follows_invite {
                 true => (0..trunk.config.peers.len()).map(|at| (Availability::Open, at)).collect(),
-                false => self.peers(now, trunk),
+                false => self.peers(now, trunk, Precedence::OrdinaryCall),
             };
             let claim =
                 |peer: usize| claim_of_trunk(query.call_id, &format!("{}{peer}", trunk.name()), 1);
@@ -143,7 +143,8 @@ impl Table {
         if query.seeks_dialog {
             for trunk in front.cells.iter().filter_map(|id| self.trunk(*id)) {
                 if hops.iter().all(|(_, hop)| hop.trunk.id != trunk.id)
-                    && let Some((state, peer)) = self.peers(now, trunk).into_iter().min()
+                    && let Some((state, peer)) =
+                        self.peers(now, trunk, Precedence::OtherRequest).into_iter().min()
                 {
                     hops.push(((state, 0), hop(trunk, peer, numbers.clone(), query)));
                 }
@@ -151,15 +152,50 @@ impl Table {
         }
         // The nodes of a cell share its limits, so the other cells come before its second address.
         hops.sort_by_key(|(state, _)| *state);
-        if hops.is_empty() {
+        let mut targets: SmallVec<[Hop; 1]> = hops.into_iter().map(|(_, hop)| hop).collect();
+        // `query.emergency` is set for every CANCEL and ACK.
+        let emergency =
+            (query.emergency && !follows_invite) || self.is_emergency_from(source, query.ruri_user);
+        if emergency {
+            self.add_other_cells(now, front, query, &numbers, &mut targets);
+        }
+        if targets.is_empty() {
             let note =
                 home.map_or("no cell is up".to_owned(), |home| format!("cell {home} is down"));
             let reject = Reject::new(503, "Service Unavailable", RejectCause::NoTrunk);
             return Err(Reject { about: Grounds::of_note(note), ..reject });
         }
-        let targets = hops.into_iter().map(|(_, hop)| hop).take(MAX_HOPS).collect();
+        targets.truncate(MAX_HOPS);
         let proxy = ProxyOptions { path: true, ..ProxyOptions::default() };
-        Ok(Plan { route: ROUTE.into(), targets, proxy, ..Plan::default() })
+        Ok(Plan { route: ROUTE.into(), targets, proxy, emergency, ..Plan::default() })
+    }
+
+    /// Adds the cells that an ordinary call would not try: those of other tenants and trunks, those that drain,
+    /// and at last those that are down. Every cell has the users and routes to serve an emergency call.
+    fn add_other_cells(
+        &self,
+        now: Instant,
+        front: &FrontIndex,
+        query: &RouteQuery<'_>,
+        numbers: &Numbers,
+        targets: &mut SmallVec<[Hop; 1]>,
+    ) {
+        let mut others = Vec::new();
+        for trunk in front.cells.iter().filter_map(|id| self.trunk(*id)) {
+            let mut peers = self.peers(now, trunk, Precedence::Emergency);
+            peers.retain(|(_, peer)| {
+                !targets.iter().any(|hop| hop.trunk.id == trunk.id && hop.peer == *peer)
+            });
+            peers.sort_unstable();
+            for (place, (availability, peer)) in peers.into_iter().enumerate() {
+                others.push(((availability, place, !trunk.is_enabled()), trunk, peer));
+            }
+        }
+        others.sort_by_key(|(rank, ..)| *rank);
+        others.truncate(MAX_HOPS);
+        targets.extend(
+            others.into_iter().map(|(_, trunk, peer)| hop(trunk, peer, numbers.clone(), query)),
+        );
     }
 
     /// The only cell that can serve a request, if there is one.

@@ -13,7 +13,30 @@ use crate::net::Mode;
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Seeker, Strategy, order};
 use crate::routing::{Hop, Numbers, Plan, RedirectWith, Reject, RejectCause, RouteQuery, Trunk};
-use crate::servers::Availability;
+use crate::servers::{Availability, Precedence};
+
+/// The hops for one request.
+#[derive(Default)]
+pub(super) struct Hops {
+    /// Those that any request may try, best first.
+    usable: SmallVec<[Hop; 1]>,
+    /// Those that are paused or down, and that only the [`Precedence`] of this request allows.
+    last_resorts: Vec<(Availability, Hop)>,
+}
+
+impl Hops {
+    /// All hops in the order in which they are tried.
+    pub(super) fn into_order(self) -> SmallVec<[Hop; 1]> {
+        let Hops { mut usable, mut last_resorts } = self;
+        if last_resorts.is_empty() {
+            return usable;
+        }
+        last_resorts.sort_by_key(|(availability, _)| *availability);
+        let free = MAX_HOPS.saturating_sub(usable.len());
+        usable.extend(last_resorts.into_iter().take(free).map(|(_, hop)| hop));
+        usable
+    }
+}
 
 impl Table {
     /// See [`Routing::route_via`](crate::routing::Routing::route_via).
@@ -43,6 +66,9 @@ impl Table {
         let mut unknown = String::new();
         // The position for the next target that rings together with those before it.
         let mut beside = 0;
+        // They follow the usable hops of all destinations.
+        let mut last_resorts = Vec::new();
+        let precedence = Precedence::of(query.is_call(), emergency);
         for destination in destinations {
             let mut numbers = numbers.clone();
             numbers.choose(destination);
@@ -58,9 +84,13 @@ impl Table {
             let chosen = Some(Arc::new(destination.clone()));
             let free = MAX_HOPS.saturating_sub(plan.targets.len());
             let is_signed = redirect.is_some_and(RedirectWith::signs);
-            let seeker = Seeker { query, mode: source.config.mode, emergency, is_signed };
-            let hops = self.hops(now, &group, seeker, numbers, rng);
-            let hops = hops.into_iter().take(free);
+            let mode = source.config.mode;
+            let seeker = Seeker { query, mode, passes_limits: emergency, precedence, is_signed };
+            let found = self.hops(now, &group, seeker, numbers, rng);
+            for (availability, hop) in found.last_resorts {
+                last_resorts.push((availability, Hop { chosen: chosen.clone(), ..hop }));
+            }
+            let hops = found.usable.into_iter().take(free);
             let mut hops = hops.map(|hop| Hop { chosen: chosen.clone(), ..hop });
             let Some(first) = hops.next() else { continue };
             let together = destination.together && !plan.targets.is_empty();
@@ -72,6 +102,8 @@ impl Table {
             beside += 1;
             plan.targets.extend(hops);
         }
+        plan.targets =
+            Hops { usable: std::mem::take(&mut plan.targets), last_resorts }.into_order();
         if plan.targets.is_empty() {
             let about = Grounds::of_note(unknown);
             let reject = Reject::new(500, "Server Internal Error", RejectCause::NoTrunk);
@@ -153,7 +185,7 @@ impl Table {
                     about.limit = trunk.config.limits.describe(denial, owner.clone());
                 }
                 Unusable::Full
-            } else if self.peers(now, trunk).is_empty() {
+            } else if self.peers(now, trunk, seeker.precedence).is_empty() {
                 Unusable::Down
             } else {
                 // The note about the group stands for its trunks.
@@ -172,7 +204,7 @@ impl Table {
         Reject { about, ..Reject::new(status, reason, RejectCause::NoTrunk) }
     }
 
-    /// The hops of a group that can take the call, in the order in which they are tried.
+    /// The hops of a group that can take the request.
     pub(super) fn hops(
         &self,
         now: Instant,
@@ -180,11 +212,11 @@ impl Table {
         seeker: Seeker<'_>,
         mut numbers: Numbers,
         rng: &mut impl Rng,
-    ) -> SmallVec<[Hop; 1]> {
+    ) -> Hops {
         let now_ns = self.ns(now);
-        let Seeker { query, emergency, is_signed, .. } = seeker;
-        if !emergency && group.gate.obstacle(&group.limits, query.full, now_ns).is_some() {
-            return SmallVec::new();
+        let Seeker { query, passes_limits, precedence, is_signed, .. } = seeker;
+        if !passes_limits && group.gate.obstacle(&group.limits, query.full, now_ns).is_some() {
+            return Hops::default();
         }
         let ordered = if group.lists.is_empty() {
             let choice = Choice { seeker, numbers: &numbers, turn: &group.turn };
@@ -195,10 +227,15 @@ impl Table {
         let mut hops: SmallVec<[Hop; 1]> = SmallVec::new();
         // Peers that did not answer lately are tried once all others have failed.
         let mut silent: SmallVec<[Hop; 1]> = SmallVec::new();
+        let mut last_resorts = Vec::new();
         let mut left = ordered.len();
         for trunk in ordered {
             left -= 1;
-            let mut usable = self.peers(now, trunk);
+            let mut usable = self.peers(now, trunk, precedence);
+            if precedence != Precedence::OrdinaryCall {
+                // A last resort must not take the place of a usable peer.
+                usable.sort_by_key(|(availability, _)| *availability >= Availability::Closed);
+            }
             usable.truncate(MAX_HOPS.saturating_sub(hops.len() + silent.len()));
             if usable.is_empty() {
                 continue;
@@ -238,12 +275,15 @@ impl Table {
                     Hop { trunk, peer, numbers, plain, chosen, together, affinity, ims: None };
                 match availability {
                     Availability::Open => hops.push(hop),
-                    Availability::Silent | Availability::Closed => silent.push(hop),
+                    Availability::Silent => silent.push(hop),
+                    Availability::Closed | Availability::Down => {
+                        last_resorts.push((availability, hop))
+                    }
                 }
             }
         }
         hops.extend(silent);
-        hops
+        Hops { usable: hops, last_resorts }
     }
 
     /// [`Table::hops`], followed by the peers that it passes over: those that are disabled, down or beyond
@@ -256,7 +296,7 @@ impl Table {
         numbers: &Numbers,
         rng: &mut impl Rng,
     ) -> SmallVec<[Hop; 1]> {
-        let mut hops = self.hops(now, group, seeker, numbers.clone(), rng);
+        let mut hops = self.hops(now, group, seeker, numbers.clone(), rng).into_order();
         let trunks = group.members.iter().filter_map(|(_, id)| self.trunk(*id));
         for trunk in trunks.filter(|trunk| trunk.config.mode == seeker.mode) {
             for peer in 0..trunk.config.peers.len() {
@@ -293,7 +333,7 @@ impl Table {
         rng: &mut impl Rng,
     ) -> SmallVec<[&Arc<Trunk>; 4]> {
         let now_ns = self.ns(now);
-        let Seeker { query, mode, emergency, .. } = choice.seeker;
+        let Seeker { query, mode, passes_limits, precedence, .. } = choice.seeker;
         let usable: SmallVec<[(u32, &Arc<Trunk>); 4]> = group
             .members
             .iter()
@@ -301,36 +341,45 @@ impl Table {
             .filter_map(|&(weight, id)| Some((weight, self.trunk(id)?)))
             .filter(|(_, t)| t.is_enabled() && t.config.mode == mode)
             .filter(|(_, t)| {
-                emergency || t.state.gate.obstacle(&t.config.limits, query.full, now_ns).is_none()
+                passes_limits
+                    || t.state.gate.obstacle(&t.config.limits, query.full, now_ns).is_none()
             })
             .collect();
         // An emergency call goes out whatever it costs.
         let strategy = match group.strategy {
-            Strategy::Price if emergency => Strategy::Ordered,
+            Strategy::Price if passes_limits => Strategy::Ordered,
             strategy => strategy,
         };
         let mut ordered = order(strategy, usable, choice, rng);
         if let Some(max) = group.max_trunks {
             // A trunk that is down or silent must not take the place of one that answers.
-            ordered.retain(|trunk| !self.peers(now, trunk).is_empty());
-            let is_open = |peer: &(Availability, usize)| peer.0 == Availability::Open;
-            ordered.sort_by_key(|trunk| !self.peers(now, trunk).iter().any(is_open));
+            let best = |trunk: &Trunk| {
+                self.peers(now, trunk, precedence)
+                    .iter()
+                    .map(|(availability, _)| *availability)
+                    .min()
+            };
+            ordered.retain(|trunk| best(trunk).is_some());
+            ordered.sort_by_key(|trunk| best(trunk));
             ordered.truncate(max.get());
         }
         ordered
     }
 
-    /// The indexes of the peers of a trunk that can take a call: they are not down, and have a
-    /// server that has not asked for a pause (503 with Retry-After).
+    /// The peers of a trunk that a request may try, by their indexes. For an ordinary call they are not down,
+    /// and have a server that has not asked for a pause (503 with Retry-After).
     pub(in crate::routing) fn peers(
         &self,
         now: Instant,
         trunk: &Trunk,
+        precedence: Precedence,
     ) -> SmallVec<[(Availability, usize); 2]> {
-        let up = trunk.health.iter().enumerate().filter(|(_, health)| health.is_usable());
-        let peers = up.map(|(peer, _)| {
+        let peers = trunk.health.iter().enumerate().map(|(peer, health)| {
+            if !health.is_usable() {
+                return (Availability::Down, peer);
+            }
             (self.addresses.availability(now, &self.servers, (trunk.id, peer)), peer)
         });
-        peers.filter(|(availability, _)| *availability != Availability::Closed).collect()
+        peers.filter(|(availability, _)| precedence.may_try(*availability)).collect()
     }
 }

@@ -82,6 +82,14 @@ impl Table {
         if !source.is_enabled() {
             return Err(Reject::new(503, "Service Unavailable", RejectCause::TrunkDisabled));
         }
+        self.admit_by_limits(source, pass)
+    }
+
+    pub(in crate::routing) fn admit_by_limits(
+        &self,
+        source: &Trunk,
+        pass: &mut Pass<'_>,
+    ) -> Result<Permit, Reject> {
         let trunk = (Counted::Trunk(source.state.gate.clone()), source.config.limits);
         let node = (Counted::Node(self.node.clone()), self.limits);
         Permit::acquire([trunk, node], |gate| self.owner(gate, source), pass)

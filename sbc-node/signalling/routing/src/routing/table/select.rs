@@ -15,7 +15,8 @@ use crate::routing::{
     Fallback, Field, Number, NumberPattern, Numbers, Plan, RedirectWith, Redirecting, Reject,
     RejectCause, RouteQuery, RouteTarget, Strategy, Trunk, TrunkId, translate_number,
 };
-use crate::sip::{Method, bare_user, reason_phrase};
+use crate::servers::Precedence;
+use crate::sip::{bare_user, reason_phrase};
 
 /// The place to which a route sends a request.
 struct Lead<'a> {
@@ -51,7 +52,7 @@ impl Table {
             plan.control = route.config.control.clone();
             return Ok(plan);
         };
-        let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+        let is_call = query.is_call();
         let mode = source.config.mode;
         let mut fallback = match row {
             // A fallback is a new call, which a proxy cannot make.
@@ -63,11 +64,12 @@ impl Table {
         let is_signed = redirect.is_some_and(RedirectWith::signs);
         // Each copy of a stateless request must find the same target, so a limit refuses it and never diverts it.
         let passes_limits = emergency || route.config.proxy.stateless;
-        let seeker = Seeker { query, mode, emergency: passes_limits, is_signed };
+        let precedence = Precedence::of(is_call, emergency);
+        let seeker = Seeker { query, mode, passes_limits, precedence, is_signed };
         let mut targets = if query.follows_invite && !route.config.proxy.stateless {
             self.all_hops(now, &group, seeker, &numbers, rng)
         } else {
-            self.hops(now, &group, seeker, numbers, rng)
+            self.hops(now, &group, seeker, numbers, rng).into_order()
         };
         if matches!(mode, Mode::Proxy) {
             // The answer to a challenge must reach the server that has the nonce. On a stateless route, so must
@@ -167,7 +169,7 @@ impl Table {
     }
 
     /// Whether the called number is an emergency number, as dialled or after `translate-in`.
-    fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
+    pub(super) fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
         self.is_emergency(query.ruri_user) || self.is_emergency(&numbers.ruri)
     }
 

@@ -83,8 +83,6 @@ enum Reason {
     NoPassword,
     /// A lock ends the registrations of the user's phones.
     NoPhone,
-    /// The owner is in the emergency call itself, and stays there.
-    StaysInCall,
     /// The party is connected already, or the SBC answers for it.
     NothingRings,
     /// The target is inside the SBC, behind no trunk.
@@ -254,10 +252,7 @@ rows! {
         (NoPassword, &[LockedEmergency]),
     ];
     ---
-    AttendedTransfer as Transfer => User, attended_transfer, [
-        (NothingRings, &[RingTimeout]),
-        (StaysInCall, &[LockedEmergency]),
-    ];
+    AttendedTransfer as Transfer => User, attended_transfer, [(NothingRings, &[RingTimeout])];
     Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
     Park as Transfer => User, park, [
         (NothingRings, &[RingTimeout]),

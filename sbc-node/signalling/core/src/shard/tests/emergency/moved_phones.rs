@@ -1,0 +1,50 @@
+//! A phone that is known only by its host may make an emergency call, and only in its own name.
+
+use super::super::hoster::{ANONYMOUS, last_status};
+use super::super::world::Who;
+use super::stage::Stage;
+use super::{Mode, State};
+use crate::sip::HeaderName;
+
+const EMERGENCY: &str = "sip:112@example.com";
+
+#[test]
+fn an_ims_phone_at_a_new_port_keeps_its_asserted_identity() {
+    for from in ["<sip:bob@example.com>", "<sip:anonymous@example.com>"] {
+        let mut s = Stage::new(Mode::ImsPhone, State::NewPort);
+        s.from = from;
+        s.caller_calls(EMERGENCY);
+        let invite = s.carriers_invite().unwrap();
+        assert_eq!(invite.header(HeaderName::PAssertedIdentity), Some("<sip:bob@example.com>"));
+    }
+}
+
+#[test]
+fn an_anonymous_ims_phone_at_a_new_port_is_known_by_its_contact() {
+    let mut s = Stage::new(Mode::ImsPhone, State::NewPort);
+    s.from = ANONYMOUS;
+    s.caller_calls(EMERGENCY);
+    let invite = s.carriers_invite().unwrap();
+    assert_eq!(invite.header(HeaderName::PAssertedIdentity), Some("<sip:bob@example.com>"));
+}
+
+#[test]
+fn another_name_at_the_host_of_a_phone_is_a_stranger() {
+    for (mode, state, status) in [
+        (Mode::ImsPhone, State::NewPort, 403),
+        (Mode::CachedPhone, State::NewPort, 403),
+        (Mode::DirectoryPhone, State::DirectoryDown, 503),
+    ] {
+        let mut s = Stage::new(mode, state);
+        s.from = "<sip:eve@example.com>";
+        s.caller_calls(EMERGENCY);
+        assert_eq!(last_status(&s.w, Who::B), Some(status), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_wrong_password_is_refused_while_the_directory_answers() {
+    let mut s = Stage::new(Mode::DirectoryPhone, State::Healthy);
+    s.sends(s.flow, "INVITE", EMERGENCY, "guessed");
+    assert_eq!(last_status(&s.w, Who::B), Some(407));
+}
