@@ -1,6 +1,7 @@
 //! One configuration for a front and two cells: what each makes of it, and what is refused.
 
 mod calls;
+mod changes;
 mod emergency;
 mod lab;
 mod names;

@@ -10,6 +10,7 @@ use super::token::{
     Credentials, Party, Reach, Responder, Sealed, Siblings, TrunkMark, VIA_PARAM, ViaToken,
     uri_param,
 };
+use crate::fleet::TRUNK_PARAM;
 use crate::ids::Branch;
 use crate::net::{Destination, Transport};
 use crate::routing::{Hop, called, is_service};
@@ -70,7 +71,13 @@ pub(super) fn write(
     let token = directory.signer.seal_via(&token, branch, message);
     let uri = departure.siblings.and_then(|_| uri_param(message));
     let params = (";rport;", VIA_PARAM, "=", token, uri);
-    edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params));
+    match trunk_for_cell(directory, request, departure) {
+        None => edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params)),
+        Some(trunk) => {
+            let named = (";", TRUNK_PARAM, "=", trunk);
+            edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params, named))
+        }
+    };
     edit.note_source(request.flow.remote);
     let hops = message.max_forwards().ok().flatten();
     edit.set(HeaderName::MaxForwards, hops.map_or(MAX_FORWARDS, |hops| hops.saturating_sub(1)));
@@ -78,6 +85,20 @@ pub(super) fn write(
         edit.set_other(MAX_BREADTH, breadth);
     }
     Some(edit.finish())
+}
+
+/// The trunk that a front names to its cell, whose version of the configuration may lack the request's source.
+fn trunk_for_cell<'a>(
+    directory: &Directory,
+    request: &'a Request,
+    departure: &Departure<'_>,
+) -> Option<&'a str> {
+    let table = &directory.config.routing;
+    if !table.is_link(departure.hop?.trunk.config.interface) {
+        return None;
+    }
+    let source = request.source.as_deref().filter(|source| !source.is_open())?;
+    Some(source.name())
 }
 
 /// Sets the Request-URI and the Route (RFC 3261 §16.4; §16.6, steps 2 and 6).

@@ -29,15 +29,20 @@ impl Proxy {
 
 /// The receiver of a cell's request that has no token.
 ///
+/// The seal proves that a cell has chosen the peer, so the front need not know that peer. While a change of the
+/// configuration reaches one cluster after the other, a cell may have a trunk or an address that the front lacks.
+///
 /// # Errors
-/// The peer belongs to no trunk with `through-front`, or the front has no listener for it.
+/// The front has no listener for the peer.
 pub(super) fn party(
     cx: &Cx<'_>,
     link: &Flow,
     Onward { interface, peer, .. }: Onward,
 ) -> Result<Party, Box<Refusal>> {
-    let Some((trunk, at)) = cx.routing.table().through_front(interface, &peer) else {
-        return Err(Refusal::new(403, "a cell sends it to a peer of no trunk with through-front"));
+    let (trunk, reach) = match cx.routing.table().through_front(interface, &peer) {
+        Some((trunk, at)) => (&**trunk.name(), Reach::peer(at)),
+        // No trunk has an empty name, so the dialog continues like one whose trunk has been removed.
+        None => ("", Reach::Source),
     };
     let group = cx.directory.socket_of(link).map_or(0, |socket| socket.listener.group);
     let way = cx.directory.interface(interface).and_then(|own| {
@@ -47,9 +52,9 @@ pub(super) fn party(
     let Some((socket, dest)) = way else {
         return Err(Refusal::new(500, "the front has no listener for the transport of its peer"));
     };
-    let trunk = cx.directory.signer.trunk(trunk.name());
+    let trunk = cx.directory.signer.trunk(trunk);
     let flow = socket.mark_flow(&socket.flow_to(&dest));
-    Ok(Party { flow, trunk, reach: Reach::peer(at), own_port: None })
+    Ok(Party { flow, trunk, reach, own_port: None })
 }
 
 /// Adds the facts by which the routes find the cell of a user.

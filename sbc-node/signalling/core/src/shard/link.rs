@@ -14,7 +14,9 @@ use super::received::Received;
 use super::{Core, guarded};
 use crate::b2bua::Env;
 use crate::contract::{Destination, Output, Transmit};
-use crate::fleet::{Claim, FRONT_TRUNK, Fleet, Replays, Role, SealFault, trunk_of_cell};
+use crate::fleet::{
+    Claim, FRONT_TRUNK, Fleet, Replays, Role, SealFault, TRUNK_PARAM, trunk_of_cell,
+};
 use crate::ids::Branch;
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::proxy::{self, Onward, Proxy};
@@ -94,8 +96,18 @@ impl Link {
         let (data, peer) = self.open(env, now, &flow, data)?;
         if let Some(Onward { interface, peer, .. }) = peer {
             let flow = fronted(&flow, interface, &peer);
-            let is_accepted = guarded::accepts_data(env, now, &flow);
-            return is_accepted.then(|| (flow, Received::read(data, &env.config.limits)));
+            if !guarded::accepts_data(env, now, &flow) {
+                return None;
+            }
+            let received = Received::read(data, &env.config.limits);
+            if let Received::Valid(request) = &received
+                && proxy::is_new(request)
+                && let Ok(via) = request.via()
+            {
+                // The top Via is the front's own, so no peer can write this parameter.
+                env.routing.table().note_front_source(&flow, via.params.get(TRUNK_PARAM));
+            }
+            return Some((flow, received));
         }
         let received = Received::read(data, &env.config.limits);
         let flow = match &received {

@@ -24,6 +24,9 @@ use crate::net::InterfaceId;
 /// The trunk by which a cell knows its front. No trunk of a file can have a colon in its name.
 pub const FRONT_TRUNK: &str = "fleet:front";
 
+/// The parameter in the front's Via that names the trunk from which a request has come.
+pub const TRUNK_PARAM: &str = "trunk";
+
 /// The addresses of a cell that a request tries while it has another cell left.
 pub const ADDRESSES_TRIED_MAX: usize = 2;
 

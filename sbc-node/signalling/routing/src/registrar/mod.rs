@@ -250,6 +250,7 @@ impl Registrar {
         let access = self.access(flow, message, Moment { now, now_s, salt }, || false)?;
         // The front sends an emergency call to another cell if the user's own is down.
         if let Err(refusal) = self.check_cell(&access, message)
+            && !self.is_sent_by_domain(flow, &access, message)
             && !is_emergency()
         {
             return Err(refusal);
@@ -323,6 +324,16 @@ impl Registrar {
             Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat),
             None => Ok(Access::Anyone),
         }
+    }
+
+    /// Whether the front has chosen this cell by the user's own domain, which it finds in From. The front's
+    /// version of the configuration then has the tenant here: it is moving to another cell.
+    fn is_sent_by_domain(&self, flow: &Flow, access: &Access, message: &Message) -> bool {
+        let Some(from) = message.from().ok().and_then(|from| from.uri().ok()) else { return false };
+        let named = self.policy.domain_aliases.domain(from.host());
+        let is_own =
+            access.domain(&self.users).is_none_or(|domain| domain.eq_ignore_ascii_case(named));
+        flow.transport.is_fronted() && is_own
     }
 
     /// Refuses a user of another cell of the fleet. The limits, settings and phones of a user are in its cell alone.

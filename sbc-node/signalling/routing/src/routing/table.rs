@@ -6,6 +6,7 @@
 //! admits it.
 
 mod cells;
+mod front_sources;
 mod hops;
 mod index;
 mod limits;
@@ -254,6 +255,8 @@ pub struct Table {
     pub fleet: Option<Arc<Fleet>>,
     /// Set on the front of a fleet.
     front: Option<FrontIndex>,
+    /// Used in the cell of a fleet.
+    front_sources: front_sources::FrontSources,
 }
 
 impl Table {
@@ -292,6 +295,7 @@ impl Table {
             epoch: previous.map_or(now, |p| p.epoch),
             fleet: config.fleet,
             front: None,
+            front_sources: Default::default(),
         };
         let callers = previous.map(|p| &p.callers);
         table.callers = Callers::new(config.admission.callers, callers, &table.sharing);
@@ -645,19 +649,23 @@ impl Table {
 
     /// See [`Routing::identify`](super::Routing::identify).
     pub(super) fn identify(&self, flow: &Flow) -> Option<TrunkId> {
+        match self.configured_source(flow) {
+            None => self.stranger_in_fleet(flow),
+            known => known,
+        }
+    }
+
+    /// The trunk that has the source of a flow among its sources, or among the addresses of its peers.
+    fn configured_source(&self, flow: &Flow) -> Option<TrunkId> {
         let ip = flow.remote.ip();
         let port = flow.remote.port();
         let configured = self.sources.find(flow.interface, flow.transport, ip, port);
-        let known = match configured {
+        match configured {
             // The proxy's trunk for all addresses must not hide a peer that has a name.
             Some(id) if !self.trunk(id).is_some_and(|trunk| trunk.config.is_open_proxy()) => {
                 Some(id)
             }
             Some(_) | None => self.resolved_source(flow.interface, ip).or(configured),
-        };
-        match known {
-            Some(_) => known,
-            None => self.stranger_in_fleet(flow),
         }
     }
 

@@ -73,7 +73,10 @@ impl Table {
         if let Some(front) = &self.front {
             return front.phones.get(&flow.interface).copied();
         }
-        if !self.is_link(flow.interface) || flow.transport.is_fronted() {
+        if flow.transport.is_fronted() {
+            return self.front_sources.find(flow);
+        }
+        if !self.is_link(flow.interface) {
             return None;
         }
         self.trunk_names.get(FRONT_TRUNK).copied()

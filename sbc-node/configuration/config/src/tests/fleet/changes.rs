@@ -1,0 +1,132 @@
+//! Calls while a change of the configuration reaches one cluster after the other.
+
+use sbc_core::net::Transport;
+
+use super::lab::{FRONT, Lab, Party};
+use super::*;
+
+const CARRIER: Party = Party(Transport::Udp, "198.51.100.1:5060");
+const PBX: Party = Party(Transport::Tcp, "198.51.100.2:5060");
+const NUMBERS: [&str; 2] = ["+4940123456@pbx.example", "+4930999999@sip.example.com"];
+
+fn reload(lab: &mut Lab, node: usize, shared: &str) {
+    let text = if node == FRONT { front(shared) } else { cell(node, shared) };
+    lab.reload(node, &text);
+}
+
+#[test]
+fn a_carrier_moves_without_a_lost_call_in_any_order_of_the_clusters() {
+    let pinned = with_carrier("cell = \"a\"");
+    for (peers, new) in [
+        ("198.51.100.9", Party(Transport::Udp, "198.51.100.9:5060")),
+        ("198.51.100.1:5080", Party(Transport::Udp, "198.51.100.1:5080")),
+        ("tcp://198.51.100.9", Party(Transport::Tcp, "198.51.100.9:5060")),
+    ] {
+        let moved = pinned.replace("\"198.51.100.1\"", &format!("\"{peers}\""));
+        for order in [[1, 2, FRONT], [FRONT, 2, 1]] {
+            let mut lab = Lab::new(&pinned);
+            let mut carrier = CARRIER;
+            let mut calls = vec![(lab.call(PBX, NUMBERS, carrier).0, carrier)];
+            for node in order {
+                reload(&mut lab, node, &moved);
+                if node == 1 {
+                    carrier = new;
+                }
+                let (_, invite) = lab.call(PBX, NUMBERS, carrier);
+                lab.hang_up(carrier, &invite, PBX);
+                calls.push((lab.call(PBX, NUMBERS, carrier).0, carrier));
+            }
+            for (ok, carrier) in calls {
+                lab.hang_up(PBX, &ok, carrier);
+            }
+            assert_eq!(lab.calls(), [0, 0]);
+        }
+    }
+}
+
+#[test]
+fn a_cell_registers_with_a_new_provider_before_the_front_knows_it() {
+    let added = format!(
+        "{SHARED}\n[[trunk]]\nname = \"provider\"\ninterface = \"outside\"\npeers = \"198.51.100.9\"\n\
+         through-front = true\ncell = \"a\"\nregister = [{{ aor = \"me@provider.example\" }}]\n"
+    );
+    let mut lab = Lab::new(SHARED);
+    reload(&mut lab, 1, &added);
+    lab.wait(5);
+    lab.take(Party(Transport::Udp, "198.51.100.9:5060"), "REGISTER sip:provider.example ");
+}
+
+#[test]
+fn a_trunk_calls_from_its_former_address_until_the_front_has_changed() {
+    let moved = SHARED.replace("198.51.100.2", "198.51.100.8");
+    let new = Party(Transport::Tcp, "198.51.100.8:5060");
+    let mut lab = Lab::new(SHARED);
+    for (node, caller) in [(1, PBX), (2, PBX), (FRONT, new)] {
+        reload(&mut lab, node, &moved);
+        for _ in 0..6 {
+            let (ok, _) = lab.call(caller, NUMBERS, CARRIER);
+            lab.hang_up(caller, &ok, CARRIER);
+        }
+    }
+    let trunks = |lab: &mut Lab| -> Vec<_> {
+        let cdrs = lab.nodes.iter_mut().flat_map(|node| node.cdrs.drain(..));
+        cdrs.map(|cdr| cdr.a.trunk.to_string()).collect()
+    };
+    assert_eq!(trunks(&mut lab), ["pbx"; 18]);
+    // The former address now counts as a phone, even if it names the trunk in its own Via.
+    let first = lab.request(PBX, "OPTIONS", NUMBERS, "");
+    for n in 0..6 {
+        let text = first.replace("OPTIONS", "INVITE").replace("call-", &format!("call-{n}-"));
+        lab.send(PBX, text.replace(";branch=z9hG4bK", &format!(";trunk=pbx;branch=z9hG4bK{n}-")));
+        let invite = lab.take(CARRIER, "INVITE");
+        lab.answer(CARRIER, &invite, 486);
+    }
+    assert_eq!(trunks(&mut lab), ["phones"; 6]);
+}
+
+#[test]
+fn the_phones_of_a_tenant_that_moves_call_through_the_cell_that_the_front_chooses() {
+    let moved = SHARED
+        .replace("tenants = \"a.example\"\n", "")
+        .replace("tenants = \"b.example\"", "tenants = [\"a.example\", \"b.example\"]");
+    let ann = Party(Transport::Udp, "203.0.113.1:40001");
+    for (order, calls) in [([1, 2, FRONT], [2, 1]), ([FRONT, 2, 1], [0, 3])] {
+        let mut lab = Lab::new(SHARED);
+        for node in order {
+            reload(&mut lab, node, &moved);
+            lab.call(ann, ["ann@a.example", "+4989777777@a.example"], CARRIER);
+        }
+        assert_eq!(lab.calls(), calls);
+    }
+}
+
+#[test]
+fn calls_that_are_up_and_new_ones_outlast_each_kind_of_change() {
+    let added =
+        "\n[[trunk]]\nname = \"second\"\ninterface = \"outside\"\npeers = \"198.51.100.9\"\n";
+    for changed in [
+        format!("{SHARED}{added}"),
+        with_carrier("max-calls = 100"),
+        with_carrier("cell = \"b\""),
+        SHARED.replace("weight = 2", "weight = 9"),
+        SHARED
+            .replace("name = \"carrier\"", "name = \"alpha\"")
+            .replace("= \"carrier\"", "= \"alpha\""),
+        SHARED.replace("+4930111111", "+4930111112"),
+    ] {
+        for order in [[1, 2, FRONT], [FRONT, 2, 1]] {
+            let mut lab = Lab::new(SHARED);
+            let mut calls = Vec::new();
+            for node in order {
+                for (caller, callee) in [(PBX, CARRIER), (CARRIER, PBX)] {
+                    calls.push((lab.call(caller, NUMBERS, callee).1, callee, caller));
+                }
+                reload(&mut lab, node, &changed);
+            }
+            for (invite, callee, caller) in calls {
+                lab.hang_up(callee, &invite, caller);
+            }
+            assert_eq!(lab.calls(), [0, 0]);
+        }
+    }
+}
