@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sbc_kit::message::{media_of, status};
+use sbc_kit::message::{headers, media_of, status};
 use sbc_tests::agent::Audio;
 use sbc_tests::net::ip;
 use sbc_tests::three::{LONG, Plan, Three};
@@ -61,7 +61,7 @@ fn a_thousand_pairs_of_seizures_at_two_nodes_have_one_winner_each_and_a_call_pas
 }
 
 /// Both phones seize all keys at once, and free them again. Returns the winners. A key has none if a stalled
-/// cluster has refused it to both.
+/// cluster has not decided: the phones then get a 200 that names no key.
 fn compete(office: &mut Office, turn: usize) -> Vec<usize> {
     let seize = |index: usize| {
         let order = if (turn + index).is_multiple_of(2) { [FRONT, BACK] } else { [BACK, FRONT] };
@@ -71,13 +71,16 @@ fn compete(office: &mut Office, turn: usize) -> Vec<usize> {
     let mut winners = Vec::new();
     for (index, pair) in pairs {
         let mut results = pair.map(|(phone, mut seizure)| {
-            (status(&office.result(phone, &mut seizure)), phone, seizure)
+            let response = office.result(phone, &mut seizure);
+            assert!(matches!(status(&response), Some(200 | 480)), "{response}");
+            let has_key =
+                status(&response) == Some(200) && headers(&response, "Call-Info").next().is_some();
+            (has_key, phone, seizure)
         });
-        results.sort_by_key(|(status, ..)| *status);
-        let [(first, phone, seizure), (second, ..)] = results;
-        assert_eq!(second, Some(480), "key {index}");
-        if first != Some(480) {
-            assert_eq!(first, Some(200), "key {index}");
+        results.sort_by_key(|(has_key, ..)| !has_key);
+        let [(is_won, phone, seizure), (is_won_twice, ..)] = results;
+        assert!(!is_won_twice, "key {index}");
+        if is_won {
             winners.push((phone, seizure, index));
         }
     }

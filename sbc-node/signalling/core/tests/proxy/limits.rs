@@ -8,7 +8,8 @@ use sbc_core::guard::{Overload, OverloadConfig};
 use sbc_core::routing::Number;
 use sbc_core::sip::HeaderName;
 
-use crate::world::{CARRIER, World, invite};
+use crate::text::Text;
+use crate::world::{CARRIER, PHONE, World, invite};
 
 #[test]
 fn max_cps_diverts_at_a_target_and_refuses_at_the_source() {
@@ -34,6 +35,20 @@ fn a_call_that_gets_no_share_of_a_clusters_rate_goes_to_the_next_target() {
     w.input(Input::CapacityAnswered { id }).is("INVITE>app2");
     w.send(CARRIER, &invite().numbered(1)).is("");
     w.send(CARRIER, &invite().numbered(1).cancel()).is("200>carrier 487>carrier");
+}
+
+#[test]
+fn the_senders_of_an_open_trunk_make_emergency_calls_only_while_it_is_enabled() {
+    let mut w = World::with(|setup| {
+        setup.trunk("phones").limits.max_cps = Some(1.0);
+        setup.routing.admission.emergency = vec!["112".into()];
+    });
+    let call = |n| Text::request("INVITE", PHONE).numbered(n);
+    w.send(PHONE, &call(1)).is("INVITE>app1");
+    w.send(PHONE, &call(2).with("Resource-Priority: esnet.0")).is("503>phone");
+    w.send(PHONE, &call(3).to("sip:112@example.com")).is("INVITE>app1");
+    w.config.routing.trunk_by_name("phones").expect("a trunk").set_enabled(false);
+    w.send(PHONE, &call(4).to("sip:112@example.com")).is("503>phone");
 }
 
 #[test]

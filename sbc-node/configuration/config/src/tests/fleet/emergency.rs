@@ -1,7 +1,9 @@
 //! Emergency calls through a front, while cells are drained, dead or on another version.
 
 use sbc_core::contract::{Command, Input};
+use sbc_core::digest::{Account, Algorithm, Answerer};
 use sbc_core::net::Transport;
+use sbc_core::sip::HeaderName;
 
 use super::lab::{FRONT, Lab, Party};
 use super::*;
@@ -69,6 +71,27 @@ fn a_tenant_that_moves_makes_emergency_calls_while_the_front_has_the_old_version
         lab.reload(number, &cell(number, &moved));
         assert!(arrives(&mut lab, (ANN, "ann@a.example"), EMERGENCY));
     }
+}
+
+#[test]
+fn another_cell_authenticates_an_anonymous_emergency_call() {
+    let ha1 = Algorithm::Md5.ha1("ann", "a.example", "secret");
+    let with_passwords = shared()
+        .replace("auth = false", "")
+        .replace("aliases", &format!("ha1-md5 = \"{ha1}\"\naliases"));
+    let mut lab = Lab::new(&with_passwords);
+    lab.nodes[1].is_dead = true;
+    lab.wait(8);
+    let account = Account { username: "ann".into(), realm: None, password: "secret".into() };
+    let names = ["anonymous@anonymous.invalid", EMERGENCY];
+    let named = "P-Preferred-Identity: <sip:ann@a.example>\r\n";
+    lab.request(ANN, "INVITE", names, named);
+    let challenge = lab.take(ANN, "SIP/2.0 407");
+    let mut answerer =
+        Answerer::choose(challenge.values(HeaderName::ProxyAuthenticate), &account).unwrap();
+    let value = answerer.authorize("INVITE", &format!("sip:{EMERGENCY}"), b"", "cn");
+    lab.request(ANN, "INVITE", names, &format!("{named}Proxy-Authorization: {value}\r\n"));
+    lab.take(CARRIER, "INVITE");
 }
 
 #[test]

@@ -78,6 +78,10 @@ pub(crate) fn decided(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: &Ask, decis
         return reply(cx, asker, not_granted());
     }
     let mut answer = super::answer(cx, ask);
+    // Only a key that the phone holds is named, and only such a key has to be freed.
+    if decision == LineReply::Undecided {
+        return reply(cx, asker, answer);
+    }
     if answer.status == 200 {
         let entry = index_in(&ask.message).map(|index| call_info(&ask.aor, index));
         answer.headers.extend(entry.map(|entry| (HeaderName::CallInfo, entry)));

@@ -505,9 +505,10 @@ fn without_a_majority_a_seizure_gives_a_dial_tone_but_no_key_and_calls_go_on() {
         o.sends_as(A100, FRONT, "SUBSCRIBE", LINE, &format!("Event: line-seize\n{}", key(1, "")));
     o.c.wait_s(3);
     let ok = o.response(FRONT, &call_id);
-    assert_eq!(ok.status(), Some(200));
+    assert_eq!((ok.status(), ok.header(HeaderName::CallInfo)), (Some(200), None));
     o.c.wait_s(1);
-    assert!(o.state_of(FRONT, &ok).starts_with("active"));
+    let notify = o.c.got(FRONT, &call_id, "NOTIFY").pop().unwrap();
+    assert!(notify.header(HeaderName::SubscriptionState).unwrap().starts_with("active"));
     assert_eq!(o.c.lines.board.appearances().count(), 0);
     o.dials(FRONT, OUTSIDE, &key(1, ""));
     o.invite(CARRIER);

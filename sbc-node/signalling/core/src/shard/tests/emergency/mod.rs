@@ -3,6 +3,7 @@
 //! Each cell is played with an ordinary call, which shows that the state is in force, with each spelling of an
 //! emergency call, and with a stranger. The front and the cells of a fleet are tested in `sbc-config`.
 
+mod dial_tone;
 mod last_resorts;
 mod locked_phones;
 mod moved_phones;
