@@ -14,7 +14,10 @@ const KEYS: usize = 20;
 const PAIRS: usize = 1_000;
 
 fn with_phones(_: &Path, config: String) -> String {
-    config.replacen("[[route]]", &format!("{PHONES}\n[[route]]"), 1)
+    // The phones send each round as soon as the cluster has answered the last one. On a fast machine that is
+    // more than pike allows one address, so it would ban them.
+    let guard = "[guard]\ntrusted = [\"10.1.0.20/32\"]\n";
+    config.replacen("[[route]]", &format!("{PHONES}\n{guard}\n[[route]]"), 1)
 }
 
 /// Returns the namespace of the phones too.

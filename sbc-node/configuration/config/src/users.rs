@@ -93,8 +93,10 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
         }
         let mut md5 = ha1(cx, text.ha1_md5.as_ref(), 32);
         let mut sha256 = ha1(cx, text.ha1_sha256.as_ref(), 64);
+        let mut withdrawn = None;
         if text.locked {
-            (md5, sha256) = (None, None);
+            withdrawn =
+                Some(Box::new(User { md5: md5.take(), sha256: sha256.take(), ..User::default() }));
             if policy.auth.is_none() {
                 cx.problem(text.name.span(), "locked keeps nobody out while auth is off");
             }
@@ -103,6 +105,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
             md5,
             sha256,
             sha512_256: None,
+            withdrawn,
             aors,
             foreign_callers: text.foreign_callers,
             caller_id: target(cx, text.caller_id.as_ref()),

@@ -166,7 +166,7 @@ pub struct RequestFacts<'a> {
     pub fingerprint: Fingerprint<'a>,
     /// Inside a dialog, ACK or CANCEL: exempt from scanner patterns and rate limits.
     pub in_dialog: bool,
-    /// An emergency call: exempt from scanner patterns and rate limits.
+    /// An emergency call: exempt from rate limits, and on a registered flow from scanner patterns.
     pub emergency: bool,
 }
 
@@ -379,7 +379,7 @@ impl Guard {
     /// Whether [`Guard::request`] needs the addresses, User-Agent and similar fields. The caller
     /// extracts them from the message only then.
     pub fn reads(&self, facts: &RequestFacts<'_>) -> bool {
-        if facts.in_dialog || facts.emergency {
+        if facts.in_dialog {
             return false;
         }
         let front = self.front();
@@ -432,15 +432,19 @@ impl Guard {
         {
             return blocked;
         }
-        if facts.in_dialog || facts.emergency {
+        if facts.in_dialog {
             return Verdict::Pass;
         }
         if !trusted
             && facts.trunk.is_none()
             && scanners.is_some_and(|s| s.matches(&facts.fingerprint))
+            && !(facts.emergency && self.is_users(now, facts.flow))
         {
             self.ban_source(now, source, BanReason::Scanner, "scanner");
             return Verdict::Drop(Reason::Scanner);
+        }
+        if facts.emergency {
+            return Verdict::Pass;
         }
         let rate = RateFacts {
             source: self.counted_addr(source),

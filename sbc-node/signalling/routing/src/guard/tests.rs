@@ -215,7 +215,23 @@ fn handshakes_are_limited_by_source_and_in_all() {
 }
 
 #[test]
-fn emergency_calls_pass_scanners_and_limits_but_not_access_lists() {
+fn an_emergency_number_hides_no_scanner_that_has_not_registered() {
+    let t0 = Instant::now();
+    let guard = Guard::new(config(), t0);
+    let call = |from| {
+        let invite = RequestFacts { emergency: true, ..facts(from, "INVITE", "friendly-scanner") };
+        assert!(guard.reads(&invite));
+        guard.request(t0, &invite)
+    };
+    let stranger = flow("192.0.2.1:5060");
+    let phone = flow("192.0.2.2:5060");
+    guard.registered(t0, &phone, t0 + Duration::from_secs(60));
+    assert_eq!(call(&stranger), Verdict::Drop(Reason::Scanner));
+    assert_eq!(call(&phone), Verdict::Pass);
+}
+
+#[test]
+fn emergency_calls_pass_rate_limits() {
     let t0 = Instant::now();
     let limit = RateLimit {
         key: RateKey::All,

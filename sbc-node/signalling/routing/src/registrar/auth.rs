@@ -33,6 +33,8 @@ pub struct User {
     pub md5: Option<Box<str>>,
     pub sha256: Option<Box<str>>,
     pub sha512_256: Option<Box<str>>,
+    /// The credentials that a lock has withdrawn. They still prove the user in an emergency call.
+    pub withdrawn: Option<Box<User>>,
     /// Addresses of record that the user may register and speak for, `user@domain`.
     pub aors: Vec<Box<str>>,
     /// The user is a PBX that forwards calls, so it may send any From.
@@ -619,7 +621,7 @@ impl Guard {
 
     /// Authenticates a request outside dialogs, whatever its method. `repeat` says whether the
     /// request is a retransmission of one that was just carried out, whose credentials may be used
-    /// again.
+    /// again. `passes_lock` says whether a locked user may send it.
     ///
     /// # Errors
     /// The answer to send: a challenge, or 400 for malformed credentials.
@@ -630,6 +632,7 @@ impl Guard {
         remote: Option<&Remote>,
         at: Moment,
         repeat: impl Fn() -> bool,
+        passes_lock: bool,
     ) -> Result<Access, RegistrarReply> {
         if self.is_open(message) {
             return Ok(Access::Anyone);
@@ -642,8 +645,12 @@ impl Guard {
         let mut wrong_password = false;
         for value in message.values(header) {
             let realm = self.realm_of(value);
-            let proven = self.verify(&realm, &presented(value, message, flow), remote, at, &repeat);
-            match proven.and_then(|access| self.users.admit(access).ok_or(Denied::WrongPassword)) {
+            let presented = presented(value, message, flow);
+            let mut proven = self.verify(&realm, &presented, remote, at, &repeat, passes_lock);
+            if !passes_lock {
+                proven = proven.and_then(|it| self.users.admit(it).ok_or(Denied::WrongPassword));
+            }
+            match proven {
                 Ok(access) => return Ok(access),
                 // Credentials for another realm or of an unknown scheme count as absent.
                 Err(Denied::WrongRealm | Denied::Malformed(HeaderFault::NotDigest)) => continue,
@@ -675,6 +682,7 @@ impl Guard {
         remote: Option<&Remote>,
         at: Moment,
         repeat: &impl Fn() -> bool,
+        passes_lock: bool,
     ) -> Result<Access, Denied> {
         if let Some(access) = self.verify_ephemeral(realm, presented, at, repeat) {
             return access;
@@ -695,7 +703,8 @@ impl Guard {
         let verified = realm.server.verify(presented, at.now_s, |name, algorithm| {
             let key = realm.key(name);
             if let Some(user) = self.users.get(&key) {
-                return user.ha1(algorithm).map(Cow::Borrowed);
+                let withdrawn = user.withdrawn.as_deref().filter(|_| passes_lock);
+                return withdrawn.unwrap_or(user).ha1(algorithm).map(Cow::Borrowed);
             }
             match known(&key, "") {
                 Some(Known::Ha1(user)) => {

@@ -200,7 +200,7 @@ impl Registrar {
         let table = &self.bindings;
         let policy = &*self.policy;
         let repeat = || again() || register::is_repeat(table, policy, now, flow, message);
-        let access = self.access(flow, message, Moment { now, now_s, salt }, repeat)?;
+        let access = self.access(flow, message, Moment { now, now_s, salt }, repeat, false)?;
         self.check_cell(&access, message)?;
         Ok(access)
     }
@@ -235,8 +235,8 @@ impl Registrar {
 
     /// Authenticates the sender of a request outside dialogs, for every method except REGISTER.
     /// From must be an address of the authenticated user (403) or anonymous, unless the user may call in
-    /// the name of others, or `foreign` lets all users do so. `is_emergency` is asked only about a user of
-    /// another cell.
+    /// the name of others, or `foreign` lets all users do so. An emergency call may also come from
+    /// a locked user, or from a user of another cell.
     ///
     /// # Errors
     /// The answer to send.
@@ -247,13 +247,14 @@ impl Registrar {
         now: Instant,
         (now_s, salt): (u64, u64),
         foreign: bool,
-        is_emergency: impl Fn() -> bool,
+        is_emergency: bool,
     ) -> Result<Access, RegistrarReply> {
-        let access = self.access(flow, message, Moment { now, now_s, salt }, || false)?;
+        let at = Moment { now, now_s, salt };
+        let access = self.access(flow, message, at, || false, is_emergency)?;
         // The front sends an emergency call to another cell if the user's own is down.
         if let Err(refusal) = self.check_cell(&access, message)
             && !self.is_sent_by_domain(flow, &access, message)
-            && !is_emergency()
+            && !is_emergency
         {
             return Err(refusal);
         }
@@ -321,9 +322,12 @@ impl Registrar {
         message: &Message,
         at: Moment,
         repeat: impl Fn() -> bool,
+        passes_lock: bool,
     ) -> Result<Access, RegistrarReply> {
         match &self.guard {
-            Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat),
+            Some(guard) => {
+                guard.check(message, flow, self.remote.as_ref(), at, repeat, passes_lock)
+            }
             None => Ok(Access::Anyone),
         }
     }

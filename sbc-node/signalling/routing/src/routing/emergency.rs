@@ -5,6 +5,7 @@
 //! Both need the trunk of the sender: a source that belongs to no trunk is never exempt.
 
 use super::{Field, Table, Trunk, called, is_emergency_service, translate_number};
+use crate::servers::Precedence;
 use crate::sip::{HeaderName, Message, Method, bare_user};
 
 impl Table {
@@ -41,6 +42,12 @@ impl Trunk {
             return is_emergency_service(request.request_uri_str());
         }
         is_emergency(request)
+    }
+
+    /// Whether a command has disabled this trunk, and the request still tries it after all others. A trunk that
+    /// the configuration disables may never have been in service, so no request tries it.
+    pub(super) fn is_last_resort(&self, precedence: Precedence) -> bool {
+        precedence == Precedence::Emergency && self.config.enabled && !self.is_enabled()
     }
 
     /// Whether the SBC identifies the senders of this trunk, by their address or as users. The senders of an

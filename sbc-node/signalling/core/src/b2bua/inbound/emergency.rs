@@ -5,13 +5,19 @@ use std::sync::Arc;
 use crate::b2bua::env::{Cx, users_trunk};
 use crate::b2bua::message::identity;
 use crate::net::Flow;
-use crate::sip::Message;
+use crate::sip::{HeaderName, Message};
 
 /// Whether a request that has just arrived is an emergency call from a trunk, or from an interface with phones.
 /// Only a challenge can tell a phone from a stranger, so the result must never replace the authentication.
 pub(crate) fn is_emergency_arrival(cx: &Cx<'_>, flow: &Flow, request: &Message) -> bool {
     let source = cx.env.routing.identify(flow).or_else(|| users_trunk(cx, flow));
     source.is_some_and(|source| cx.env.routing.table().is_emergency_invite(source, request))
+}
+
+/// Whether an INVITE goes to the number that it names. One that names a dialog joins that dialog instead, so an
+/// emergency number in it must not weaken the proof that its sender has to give.
+pub(crate) fn is_new_call(invite: &Message) -> bool {
+    !invite.has(HeaderName::Replaces) && !invite.has(HeaderName::Join)
 }
 
 /// The user in From, if a core registrar or the user directory has accepted its REGISTER from the host of `flow`.
@@ -29,7 +35,7 @@ pub(crate) fn emergency_caller_at_host(
     flow: &Flow,
     request: &Message,
 ) -> Option<Arc<str>> {
-    if !is_emergency_arrival(cx, flow, request) {
+    if !is_emergency_arrival(cx, flow, request) || !is_new_call(request) {
         return None;
     }
     user_at_host(cx, flow, request)

@@ -12,7 +12,7 @@ use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{
     Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
-use crate::b2bua::inbound::emergency::{emergency_caller_at_host, user_at_host};
+use crate::b2bua::inbound::emergency::{emergency_caller_at_host, is_new_call, user_at_host};
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::message::{identity, wire};
 use crate::b2bua::refused;
@@ -50,10 +50,11 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         return Err(cx.env.routing.unknown_source().into());
     };
     let message = incoming.message;
-    let is_emergency = || cx.env.routing.table().is_emergency_invite(&trunk, message);
+    let is_emergency =
+        cx.env.routing.table().is_emergency_invite(&trunk, message) && is_new_call(message);
     let mut at_core = behind_core(cx, registrar, incoming);
     let has_cores = !registrar.policy().upstream.is_empty();
-    if has_cores && matches!(at_core, None | Some(BehindCore::Unknown)) && is_emergency() {
+    if has_cores && matches!(at_core, None | Some(BehindCore::Unknown)) && is_emergency {
         at_core = behind_core_at_host(cx, incoming, at_core);
     }
     if let Some(sender) = at_core {

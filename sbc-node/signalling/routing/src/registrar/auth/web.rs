@@ -99,7 +99,14 @@ impl WebLogin<'_> {
         }
         let proven = match self.presented.authorization {
             "" => Err(Denied::WrongRealm),
-            _ => guard.verify(&realm, &self.presented, remote.as_ref(), self.moment(), &|| false),
+            _ => guard.verify(
+                &realm,
+                &self.presented,
+                remote.as_ref(),
+                self.moment(),
+                &|| false,
+                false,
+            ),
         };
         let admitted: Result<Access, Denied> =
             proven.and_then(|access| self.users.admit(access).ok_or(Denied::WrongPassword));

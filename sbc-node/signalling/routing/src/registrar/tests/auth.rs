@@ -158,7 +158,7 @@ fn rfc3261_22_3_every_other_method_is_challenged_as_by_a_proxy() {
         let plain = make("sip:alice@example.com", "");
         let challenge = b
             .registrar
-            .authenticate_sender(&b.flow, &plain, b.now, (UNIX_S, salt), false, || false)
+            .authenticate_sender(&b.flow, &plain, b.now, (UNIX_S, salt), false, false)
             .unwrap_err();
         assert_eq!(challenge.status, 407, "{method}");
         let values = header(&challenge, HeaderName::ProxyAuthenticate);
@@ -183,7 +183,7 @@ fn rfc3261_22_3_every_other_method_is_challenged_as_by_a_proxy() {
                 b.now,
                 (UNIX_S, salt),
                 false,
-                || false,
+                false,
             );
             assert_eq!(result.err().map(|a| a.status), expected, "{method} {from}");
         }

@@ -339,7 +339,8 @@ impl Table {
             .iter()
             .filter(|(_, id)| taken.iter().all(|trunk| trunk.id != *id))
             .filter_map(|&(weight, id)| Some((weight, self.trunk(id)?)))
-            .filter(|(_, t)| t.is_enabled() && t.config.mode == mode)
+            .filter(|(_, t)| t.config.mode == mode)
+            .filter(|(_, t)| t.is_enabled() || t.is_last_resort(precedence))
             .filter(|(_, t)| {
                 passes_limits
                     || t.state.gate.obstacle(&t.config.limits, query.full, now_ns).is_none()
@@ -375,7 +376,7 @@ impl Table {
         precedence: Precedence,
     ) -> SmallVec<[(Availability, usize); 2]> {
         let peers = trunk.health.iter().enumerate().map(|(peer, health)| {
-            if !health.is_usable() {
+            if !health.is_usable() || trunk.is_last_resort(precedence) {
                 return (Availability::Down, peer);
             }
             (self.addresses.availability(now, &self.servers, (trunk.id, peer)), peer)

@@ -61,10 +61,13 @@ fn a_peer_that_is_down_gets_an_emergency_call_after_all_others_have_failed() {
 }
 
 #[test]
-fn a_disabled_trunk_gets_no_emergency_call() {
-    let mut s = Stage::new(Mode::Trunk, State::Healthy);
-    s.w.config.routing.trunk_by_name("pbx").unwrap().set_enabled(false);
-    s.caller_calls("sip:112@example.com");
-    assert!(!s.is_carrier_reached());
-    assert_eq!(s.w.cdrs[0].status, 500);
+fn a_trunk_that_the_configuration_disables_gets_no_emergency_call() {
+    let mut settings = Settings::new();
+    settings.admission.emergency = vec!["112".into()];
+    settings.one.enabled = false;
+    settings.two.enabled = false;
+    let mut w = settings.begin();
+    let invite = invite_text(&mut w, &sdp(SDP_A)).replace("+4930123", "112");
+    w.says(Who::A, &invite);
+    assert_eq!((w.cdrs[0].status, w.cdrs[0].attempts.len()), (500, 0));
 }

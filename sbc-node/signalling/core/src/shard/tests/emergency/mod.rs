@@ -48,6 +48,8 @@ states! {
     CarrierPaused,
     /// It has failed its probes.
     CarrierDown,
+    /// An operator has disabled it by a command.
+    CarrierDisabled,
     CarrierFull,
     /// The node has no share of the carrier's limit, and the cluster does not answer.
     NoShare,
@@ -55,6 +57,8 @@ states! {
     CallerFull,
     CallerDisabled,
     CallerBlocked,
+    /// The configuration locks the caller's user.
+    CallerLocked,
     /// `[admission] max-calls` is reached.
     NodeFull,
     CallTableFull,
@@ -88,8 +92,9 @@ fn stops_ordinary_call(mode: Mode, state: State) -> bool {
     let sends_invite = !matches!(mode, Transfer | ClickToDial);
     match state {
         Healthy => false,
-        CarrierPaused | CarrierDown | CarrierFull | NoShare | Draining => true,
+        CarrierPaused | CarrierDown | CarrierDisabled | CarrierFull | NoShare | Draining => true,
         CallerFull => mode != Transfer,
+        CallerLocked => matches!(mode, Phone | Transfer | ClickToDial),
         CallerDisabled | CallerBlocked | NodeFull | RateLimit => sends_invite,
         Overload | LogBacklog => sends_invite,
         TransactionTableFull => sends_invite && mode != StatelessProxy,
@@ -103,9 +108,13 @@ fn stops_ordinary_call(mode: Mode, state: State) -> bool {
     }
 }
 
-/// The only cell in which an emergency call fails. Another node may have taken over the call that is to be
-/// transferred, so this node must not change it. The phone can still dial the number itself.
-const EXCEPTION: (Mode, State) = (Mode::Transfer, State::NoMajority);
+/// The only cells in which an emergency call fails. In both, the phone can still dial the number itself.
+const EXCEPTIONS: [(Mode, State); 2] = [
+    // Another node may have taken over the call that is to be transferred, so this node must not change it.
+    (Mode::Transfer, State::NoMajority),
+    // A locked user has no registered phone that could ring.
+    (Mode::ClickToDial, State::CallerLocked),
+];
 
 /// The second number becomes 112 by `translate-in`.
 const EMERGENCIES: [&str; 3] = ["sip:112@example.com", "sip:0112@example.com", "urn:service:sos"];
@@ -125,7 +134,7 @@ fn play_row(mode: Mode) {
         for uri in EMERGENCIES {
             // The API takes no URN as the target of a click-to-dial.
             if mode != Mode::ClickToDial || uri.starts_with("sip:") {
-                check(uri, (mode, state) != EXCEPTION, &|stage| stage.caller_calls(uri));
+                check(uri, !EXCEPTIONS.contains(&(mode, state)), &|stage| stage.caller_calls(uri));
             }
             check("a stranger", false, &|stage| stage.stranger_calls(uri));
         }

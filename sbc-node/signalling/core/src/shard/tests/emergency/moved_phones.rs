@@ -48,3 +48,18 @@ fn a_wrong_password_is_refused_while_the_directory_answers() {
     s.sends(s.flow, "INVITE", EMERGENCY, "guessed");
     assert_eq!(last_status(&s.w, Who::B), Some(407));
 }
+
+#[test]
+fn an_emergency_number_gives_no_right_to_replace_a_dialog() {
+    for (mode, state, status) in [
+        (Mode::ImsPhone, State::NewPort, 403),
+        (Mode::CachedPhone, State::NewPort, 403),
+        (Mode::DirectoryPhone, State::DirectoryDown, 503),
+        (Mode::Phone, State::CallerLocked, 407),
+    ] {
+        let mut s = Stage::new(mode, state);
+        s.headers = "Replaces: other;to-tag=a;from-tag=b\n";
+        s.caller_calls(EMERGENCY);
+        assert_eq!(last_status(&s.w, Who::B), Some(status), "{mode:?}");
+    }
+}

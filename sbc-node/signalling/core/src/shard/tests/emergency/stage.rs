@@ -12,13 +12,13 @@ use super::super::{user_directory, users};
 use super::{Mode, State};
 use crate::b2bua::Dial;
 use crate::consult::{Consulting, Decision};
-use crate::contract::{Command, Input};
+use crate::contract::{Command, Input, RegistrarConfig};
 use crate::guard::{
     Algorithm, FraudProfile, Guard, GuardConfig, OverLimit, Overload, OverloadConfig, RateKey,
     RateLimit, Threshold,
 };
 use crate::net::{self, ConnId, Flow, Target, Transport};
-use crate::registrar::{DirectoryReply, RemotePolicy, UpstreamMode};
+use crate::registrar::{DirectoryReply, RemotePolicy, UpstreamMode, User, Users};
 use crate::routing::{
     CoreRegistrar, Field, ImsPolicy, ProbePolicy, RecordMode, RecordPolicy, RedirectWith,
     RouteMatch, Transfers, Translation,
@@ -194,6 +194,7 @@ impl Stage {
                 let policy = ProbePolicy { down_after: 1, ..ProbePolicy::default() };
                 carrier.peer_health(0).unwrap().probed(&policy, false).unwrap();
             }
+            State::CarrierDisabled => carrier.set_enabled(false),
             State::NoShare => table.share_limits(),
             State::CallerBlocked => {
                 table.rows().blocked.insert("+4930111".parse().unwrap()).unwrap();
@@ -293,6 +294,15 @@ fn settings(mode: Mode) -> Settings {
     settings
 }
 
+fn lock_users(registrar: &mut RegistrarConfig) {
+    let mut locked = Users::default();
+    for (name, user) in registrar.users.iter() {
+        let withdrawn = Some(Box::new(user.clone()));
+        locked.insert(name, User { withdrawn, aors: user.aors.clone(), ..User::default() });
+    }
+    registrar.users = Arc::new(locked);
+}
+
 /// Adds the part of a state that belongs to the configuration.
 fn apply(state: State, settings: &mut Settings, w: &World) {
     let mut guard = GuardConfig::default();
@@ -303,6 +313,7 @@ fn apply(state: State, settings: &mut Settings, w: &World) {
         State::NoBandwidth => settings.pbx.max_kbps = Some(1),
         State::CallerFull => settings.one.limits.max_calls = Some(0),
         State::CallerDisabled => settings.one.enabled = false,
+        State::CallerLocked => settings.registrar.iter_mut().for_each(lock_users),
         State::NodeFull => settings.admission.node.max_calls = Some(0),
         State::CallTableFull => settings.calls.max_calls = CALLS_MAX,
         State::Overload => (0..1_000).for_each(|_| overload.observe(Duration::from_secs(1), 1.0)),
