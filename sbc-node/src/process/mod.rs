@@ -314,6 +314,9 @@ async fn stop(context: &Context, kind: Stop) {
         if !context.shards.calls_gone(Instant::now() + HANGUP_TIME).await {
             tracing::error!(calls = context.shards.call_count().await, "calls left behind");
         }
+    } else {
+        // The calls of the proxy go on without this node, but their open CDRs must be written now.
+        context.shards.broadcast(|| Input::Command(CoreCommand::HangupAll)).await;
     }
     let until = Instant::now() + WITHDRAW_TIME;
     if !context.shards.registrations_gone(until).await {

@@ -158,6 +158,7 @@ fn file_config(
         zone: guard::zone(cx, &file.guard),
         ..route::convert(cx, file)
     };
+    super::proxy::resolve_relays(cx, file, &interfaces, &mut routing);
     let recording = super::recording::convert(cx, file, &node.name, &mut routing).into();
     route::check(cx, file, &routing);
     reach::check(cx, file, &interfaces, &routing);
@@ -187,6 +188,7 @@ fn file_config(
     let services = services::convert(cx, file, &routing);
     // No route, portal or check of the file knows this trunk.
     routing.trunks.extend(internal::waiting_room(file, interfaces.iter().map(|it| &it.interface)));
+    let rules = rule::convert(cx, file, &routing);
     let mut config = Config {
         connection_policies,
         product: product(cx, &file.node),
@@ -197,7 +199,7 @@ fn file_config(
         alarm_thresholds: crate::alarms::convert(cx, file),
         portal,
         decks: std::mem::take(&mut cx.decks),
-        rules: rule::convert(cx, file),
+        rules,
         script: services::script(cx, file),
         signer: stir::key(cx, file),
         services,

@@ -97,6 +97,12 @@ fn parts(
         elsewhere: Arc::default(),
         full_ice: raw.media.as_ref().is_some_and(|m| m.get_ref().ice == raw::Ice::Full),
         large_by_tcp: raw.large_requests == raw::LargeRequests::Tcp,
+        aliases: raw
+            .aliases
+            .iter()
+            .map(|it| (it.get_ref().host.clone(), it.get_ref().port))
+            .collect(),
+        proxy_cdrs: raw.proxy_cdrs,
     };
     floating::check_advertised(cx, &interface, raw);
     InterfaceParts { interface, media }

@@ -124,6 +124,8 @@ pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterfa
         elsewhere: Arc::default(),
         full_ice: false,
         large_by_tcp: false,
+        aliases: Vec::new(),
+        proxy_cdrs: false,
     };
     let local = media_addresses(node).relay;
     let v4 = Some(MediaAddr { local, advertise: local });

@@ -142,6 +142,13 @@ pub(super) struct Interface {
     /// or one name. Needed when listening on `0.0.0.0` or `[::]`. Default: the listen address.
     #[serde(default)]
     pub(super) advertise: Vec<Spanned<Advertise>>,
+    /// Further names and addresses of a proxy, optionally with port. A URI with one of them is for the proxy
+    /// itself. Default: none.
+    #[serde(default)]
+    pub(super) aliases: Vec<Spanned<Advertise>>,
+    /// A proxy writes [CDRs](proxy-rules.md#call-records) of the calls that arrive here. Default: `false`.
+    #[serde(default)]
+    pub(super) proxy_cdrs: bool,
     /// Media ports and addresses. An interface without it carries signalling only: calls over it
     /// get 488, unless `calls.anchor-media` is `false`.
     pub(super) media: Option<Spanned<InterfaceMedia>>,

@@ -255,7 +255,7 @@ fn route<'f>(
         prefix: raw.prepend.clone(),
         control: raw.control.as_ref().map(|name| name.get_ref().as_str().into()),
         redirect: redirect(cx, raw),
-        proxy: super::proxy::options(raw),
+        proxy: super::proxy::options(cx, raw),
     }
 }
 
@@ -360,6 +360,15 @@ fn target<'f>(
     tables: &mut Tables<'f>,
 ) -> RouteTarget {
     let given = [raw.target.is_some(), raw.prefixes.is_some(), raw.numbers, raw.reject.is_some()];
+    if let Some(relay) = super::proxy::relay(raw) {
+        if given.contains(&true) {
+            cx.problem(
+                relay.span(),
+                "a route with relay has no target, prefixes, numbers or reject",
+            );
+        }
+        return RouteTarget::OwnUri;
+    }
     if raw.redirect && !given.contains(&true) {
         return RouteTarget::OwnUri;
     }

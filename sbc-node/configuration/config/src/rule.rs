@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use sbc_core::net::Mode;
 use sbc_core::redact::is_secret_header;
-use sbc_core::routing::HeaderPolicy;
+use sbc_core::routing::{HeaderPolicy, RoutingConfig};
 use sbc_core::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
 use sbc_core::sip::{Method, is_token};
 use serde::Deserialize;
@@ -95,11 +96,18 @@ struct ReplaceAttribute {
 }
 
 /// The rules of every trunk.
-pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
+pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingConfig) -> Rules {
     let mut rules = Rules::default();
     let mut names: HashSet<Arc<str>> = HashSet::new();
     let trunks: HashSet<&str> =
         file.trunk.iter().map(|trunk| trunk.get_ref().name.get_ref().as_str()).collect();
+    // A rule applies to a trunk of the proxy only if it names that trunk.
+    let mut of_b2bua = trunks.clone();
+    if file.has_proxy_routes() {
+        for trunk in routing.trunks.iter().filter(|trunk| trunk.mode == Mode::Proxy) {
+            of_b2bua.remove(&*trunk.name);
+        }
+    }
     for (index, raw) in file.rule.iter().enumerate() {
         let (span, raw) = (raw.span(), raw.get_ref());
         if let Some(name) = &raw.name {
@@ -136,7 +144,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
             }
         }
         let named: HashSet<&str> = raw.trunk.iter().map(|name| name.get_ref().as_str()).collect();
-        for trunk in if named.is_empty() { &trunks } else { &named } {
+        for trunk in if named.is_empty() { &of_b2bua } else { &named } {
             rules.push(&Arc::from(*trunk), raw.direction, Arc::clone(&rule));
         }
     }

@@ -161,8 +161,9 @@ impl<'c> Stage<'c> {
         let method = self.call.method.as_deref().unwrap_or("INVITE");
         let method = Method::new(&method.to_ascii_uppercase());
         let is_invite = method == Method::Invite;
-        // A proxy keeps no call, and writes no CDR.
-        let is_call = is_invite && trunk.config.mode == Mode::B2bua;
+        // CDRs are optional in the proxy, so its outcome is read from the messages.
+        let is_b2bua = trunk.config.mode == Mode::B2bua;
+        let is_call = is_invite && is_b2bua;
         let body = is_invite.then(|| offer(flow.remote.ip(), trunk.config.media_security, ""));
         // A REGISTER names its user only in To (RFC 3261 §10.2).
         let domain = to.rsplit_once('@').filter(|_| method == Method::Register);
@@ -195,7 +196,7 @@ impl<'c> Stage<'c> {
         let errors = self.script.errors();
         let mut outcome =
             CallResult { status, reply: Some(reply), errors, ..CallResult::default() };
-        if let Some(cdr) = &self.cdr {
+        if is_b2bua && let Some(cdr) = &self.cdr {
             let mut record = Vec::new();
             json::write(&mut record, cdr, &self.config.node.name, None);
             outcome.record = serde_json::from_slice(&record).unwrap_or_default();

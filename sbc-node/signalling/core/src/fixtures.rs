@@ -36,6 +36,8 @@ pub fn interface(id: u16, name: &str, listeners: Vec<Listener>) -> Interface {
         elsewhere: Arc::default(),
         full_ice: false,
         large_by_tcp: false,
+        aliases: Vec::new(),
+        proxy_cdrs: false,
     }
 }
 

@@ -398,6 +398,10 @@ pub struct Interface {
     /// Send requests that are too large for UDP by TCP, if the interface listens on TCP (RFC 3261
     /// §18.1.1). Otherwise they go in IP fragments.
     pub large_by_tcp: bool,
+    /// Further names and addresses by which URIs may name the proxy, each with its port if it has a particular one.
+    pub aliases: Vec<(Host, Option<u16>)>,
+    /// Whether the proxy writes CDRs of the calls that arrive here.
+    pub proxy_cdrs: bool,
 }
 
 impl Interface {

@@ -26,7 +26,7 @@ const NO_MEDIA: &str = "media goes around a proxy, and SDP passes unchanged";
 const NO_USERS: &str = "a proxy has no users of its own, and passes REGISTER on";
 const NO_SERVICES: &str = "a proxy asks no script, lookup or application";
 const NO_REQUESTS: &str = "a proxy sends no requests of its own, and passes challenges on";
-const NO_CHANGES: &str = "a proxy changes no header and no body";
+const NO_CHANGES: &str = "a proxy changes headers and bodies only by rules that name its trunks";
 /// The cause for any key that [`CAUSES`] lacks.
 const ONLY_FORWARDS: &str = "a proxy forwards messages as they are";
 
@@ -52,18 +52,17 @@ const CAUSES: [(&str, &str); 6] = [
 /// The sections that only a B2BUA uses, by cause.
 const SECTIONS: [(&str, &str); 5] = [
     (NO_SERVICES, "lookup application"),
-    (NO_CHANGES, "rule stir"),
+    (NO_CHANGES, "stir"),
     (NO_USERS, "registrar user presence ring-group pickup-group queue park"),
     (NO_MEDIA, "recording sound msrp"),
     (NO_DIALOGS, "prepaid"),
 ];
 
 /// The keys by which a section names trunks, each with the cause for which a proxy's trunk cannot be there.
-const NAMING: [(&str, &str); 6] = [
+const NAMING: [(&str, &str); 5] = [
     ("registrar.trunk", NO_USERS),
     ("registrar.upstream.trunk", NO_USERS),
     ("recording.recorder.trunks", NO_MEDIA),
-    ("rule.trunk", NO_CHANGES),
     ("lookup.trunk", NO_SERVICES),
     ("stir.verify", NO_SERVICES),
 ];
@@ -105,6 +104,19 @@ pub(super) fn check_interfaces(cx: &mut Context<'_>, file: &raw::File) {
         if let (Mode::Proxy, Some(media)) = (interface.mode, &interface.media) {
             let name = interface.name.get_ref();
             cx.problem(media.span(), format!("interface \"{name}\" cannot have media: {NO_MEDIA}"));
+        }
+    }
+}
+
+/// Refuses the keys that only an interface of the proxy can have.
+pub(super) fn check_proxy_keys_of_interfaces(cx: &mut Context<'_>, file: &raw::File) {
+    for interface in file.interface.iter().map(Spanned::get_ref) {
+        let place = interface.name.span();
+        if interface.mode == Mode::B2bua && (interface.proxy_cdrs || !interface.aliases.is_empty())
+        {
+            cx.problem(place, "aliases and proxy-cdrs need mode = \"proxy\"");
+        } else if interface.proxy_cdrs && !file.has_proxy_routes() {
+            cx.problem(place, "a front cannot have proxy-cdrs: its cells write the CDRs");
         }
     }
 }
@@ -196,9 +208,10 @@ fn for_all_calls(
             found.push((limit.span(), "a limit by user or domain", NO_USERS));
         }
     }
-    for (section, key, what, cause) in
-        [("rule", "direction", "a rule", NO_CHANGES), ("lookup", "use", "a lookup", NO_SERVICES)]
-    {
+    for (section, key, what, cause) in [
+        ("rule", "direction", "a rule without trunk", NO_CHANGES),
+        ("lookup", "use", "a lookup", NO_SERVICES),
+    ] {
         let for_all = entries(document, section).filter(|entry| !entry.contains_key("trunk"));
         let places = for_all.filter_map(|entry| entry.get(key)).map(Spanned::span);
         found.extend(places.map(|span| (span, what, cause)));

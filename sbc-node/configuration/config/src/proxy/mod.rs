@@ -6,6 +6,8 @@
 mod keys;
 mod routes;
 
+use std::ops::RangeInclusive;
+
 use hashbrown::HashSet;
 use sbc_core::net::Mode;
 use sbc_core::routing::{ProxyOptions, RoutingConfig};
@@ -14,7 +16,9 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::convert::Context;
+use super::interface::InterfaceParts;
 use super::raw;
+use super::value::Span;
 
 /// `[route.proxy]`
 ///
@@ -31,14 +35,69 @@ pub(super) struct RawOptions {
     parallel: bool,
     /// A REGISTER gets a Path, by which the registrar reaches a phone behind NAT. Default: `false`.
     path: bool,
+    /// The Contacts of a REGISTER are [replaced](proxy-rules.md#registrars-without-path) by URIs of the proxy, for a
+    /// registrar that does not support Path. Default: `false`.
+    rewrite_contact: bool,
+    /// The proxy sends [OPTIONS](proxy-rules.md#nat-pings) at this interval to each phone that has registered by
+    /// UDP. `"5s"` to `"1h"`. Default: none.
+    nat_ping: Option<Spanned<Span>>,
+    /// An interface of the proxy. Instead of a target, the request goes by that interface to the host in its
+    /// [Request-URI](proxy-rules.md#relay-by-request-uri). Default: none.
+    relay: Option<Spanned<String>>,
 }
 
-pub(super) fn options(route: &raw::Route) -> ProxyOptions {
+const NAT_PING_S: RangeInclusive<u16> = 5..=3_600;
+
+/// The options of a route. [`resolve_relays`] adds the interface of a relay.
+pub(super) fn options(cx: &mut Context<'_>, route: &raw::Route) -> ProxyOptions {
     let default = ProxyOptions::default();
-    let Some(raw) = &route.proxy else { return default };
-    let RawOptions { stateless, record_route, parallel, path } = *raw.get_ref();
+    let Some(raw) = route.proxy.as_ref().map(Spanned::get_ref) else { return default };
+    let RawOptions { stateless, record_route, parallel, path, rewrite_contact, .. } = *raw;
     let record_route = record_route.unwrap_or(default.record_route);
-    ProxyOptions { stateless, record_route, parallel, path }
+    let nat_ping_s = raw.nat_ping.as_ref().map_or(0, |interval| nat_ping_s(cx, interval));
+    ProxyOptions {
+        stateless,
+        record_route,
+        parallel,
+        path,
+        rewrite_contact,
+        nat_ping_s,
+        relay: None,
+    }
+}
+
+fn nat_ping_s(cx: &mut Context<'_>, interval: &Spanned<Span>) -> u16 {
+    let seconds = u16::try_from(interval.get_ref().0.as_secs()).unwrap_or(u16::MAX);
+    if !NAT_PING_S.contains(&seconds) {
+        cx.problem(interval.span(), "nat-ping must be between \"5s\" and \"1h\"");
+    }
+    seconds
+}
+
+/// The name of the interface by which a route relays.
+pub(super) fn relay(route: &raw::Route) -> Option<&Spanned<String>> {
+    route.proxy.as_ref()?.get_ref().relay.as_ref()
+}
+
+/// Gives each relaying route the id of its interface.
+pub(super) fn resolve_relays(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    interfaces: &[InterfaceParts],
+    routing: &mut RoutingConfig,
+) {
+    for (route, raw) in routing.routes.iter_mut().zip(&file.route) {
+        let Some(name) = relay(raw.get_ref()) else { continue };
+        let mut all = interfaces.iter().map(|parts| &parts.interface);
+        match all.find(|it| *it.name == **name.get_ref() && it.mode == Mode::Proxy) {
+            Some(interface) => route.proxy.relay = Some(interface.id),
+            None => {
+                let message =
+                    format!("there is no interface \"{}\" with mode = \"proxy\"", name.get_ref());
+                cx.dependent(name.span(), message);
+            }
+        }
+    }
 }
 
 impl raw::File {
@@ -59,6 +118,7 @@ pub(super) fn check(
     if let (Some(key), Some(_)) = (&file.node.proxy_key_file, &file.cluster) {
         cx.problem(key.span(), "the nodes of a cluster share the key of the proxy by themselves");
     }
+    keys::check_proxy_keys_of_interfaces(cx, file);
     if !file.has_proxy_routes() {
         for options in file.route.iter().filter_map(|route| route.get_ref().proxy.as_ref()) {
             cx.dependent(options.span(), routes::NO_PROXY);

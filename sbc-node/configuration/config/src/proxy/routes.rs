@@ -78,7 +78,13 @@ pub(super) fn check(
                 continue;
             }
         }
-        let forwards = !matches!(route.target, RouteTarget::Reject(_) | RouteTarget::OwnUri);
+        let relays = route.proxy.relay.is_some();
+        if relays && let Some(fault) = fault_of_relay(route, &open, &modes) {
+            cx.dependent(raw.span(), fault);
+            continue;
+        }
+        let forwards =
+            relays || !matches!(route.target, RouteTarget::Reject(_) | RouteTarget::OwnUri);
         let is_of_proxy = modes.contains(&Mode::Proxy);
         if is_of_proxy
             && forwards
@@ -116,6 +122,30 @@ fn opens_relay(route: &RouteConfig, open: &[&TrunkConfig]) -> Option<String> {
     ))
 }
 
+/// The senders of a relay reach any host, so the route must name them, and none may stand for anybody.
+fn fault_of_relay(
+    route: &RouteConfig,
+    open: &[&TrunkConfig],
+    source_modes: &HashSet<Mode>,
+) -> Option<String> {
+    let name = &route.name;
+    let sources = &route.matches.trunks;
+    if sources.is_empty() {
+        return Some(format!("route \"{name}\" relays to any host, so it needs source"));
+    }
+    if source_modes.contains(&Mode::B2bua) {
+        return Some(joins(route));
+    }
+    let is_source = |trunk: &TrunkConfig| {
+        sources.iter().any(|it| *it == trunk.name || trunk.class.as_deref() == Some(&**it))
+    };
+    let trunk = open.iter().find(|trunk| is_source(trunk))?;
+    Some(format!(
+        "route \"{name}\" would relay for anybody, because trunk \"{}\" takes any address",
+        trunk.name
+    ))
+}
+
 fn joins(route: &RouteConfig) -> String {
     let is_for_all = route.matches.trunks.is_empty() && route.matches.realms.is_empty();
     let remedy =
@@ -140,9 +170,25 @@ fn check_of_b2bua(cx: &mut Context<'_>, raw: &raw::Route) {
 
 fn fault_of_options(route: &RouteConfig, groups: &HashMap<&str, &GroupConfig>) -> Option<String> {
     let options = route.proxy;
-    if options.path && !(route.matches.takes(&Method::Register) && route.matches.events.is_empty())
+    let has_pings = options.nat_ping_s > 0;
+    let for_register = [
+        ("path", options.path),
+        ("rewrite-contact", options.rewrite_contact),
+        ("nat-ping", has_pings),
+    ];
+    if let Some((key, _)) = for_register.into_iter().find(|(_, is_set)| *is_set)
+        && !(route.matches.takes(&Method::Register) && route.matches.events.is_empty())
     {
-        return Some("path is for REGISTER, which this route does not take".to_owned());
+        return Some(format!("{key} is for REGISTER, which this route does not take"));
+    }
+    if options.path && options.rewrite_contact {
+        return Some("leave out path or rewrite-contact: each leads to the phone".to_owned());
+    }
+    if options.relay.is_some() && options.parallel {
+        return Some("a relay has one target, so it cannot be parallel".to_owned());
+    }
+    if options.stateless && has_pings {
+        return Some("nat-ping needs a stateful route".to_owned());
     }
     if matches!(route.target, RouteTarget::Reject(_)) {
         return Some("a route with reject forwards nothing".to_owned());

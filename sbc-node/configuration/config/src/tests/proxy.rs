@@ -1,6 +1,7 @@
 //! Proxy mode: what a proxy cannot do is refused with its cause, by every way into the configuration.
 
 use sbc_core::routing::ProxyOptions;
+use sbc_core::rules::RuleDirection;
 
 use super::*;
 use crate::succession::{Made, core_config};
@@ -64,9 +65,31 @@ fn a_proxy_needs_no_media_and_routes_register_and_unknown_methods() {
 }
 
 #[test]
+fn a_proxy_takes_aliases_cdrs_a_relay_and_the_rules_that_name_its_trunks() {
+    let rest = "[[route]]\nsource = \"one\"\nproxy = { relay = \"edge\" }\n\
+                [[rule]]\ntrunk = \"one\"\ndirection = \"in\"\nremove = \"X-A\"\n";
+    let route = "proxy = { rewrite-contact = true, nat-ping = \"25s\" }";
+    let keys = "mode = \"proxy\"\naliases = \"sip.example.com\"\nproxy-cdrs = true";
+    let text = proxy(["", "", route, rest]).replace("mode = \"proxy\"", keys);
+    let config = good(&text);
+    assert_eq!(config.mistakes, []);
+    let edge = &config.interfaces[0];
+    assert!(edge.proxy_cdrs && edge.aliases.len() == 1);
+    assert_eq!(config.routing.routes[0].proxy.nat_ping_s, 25);
+    assert_eq!(config.routing.routes[1].proxy.relay, Some(edge.id));
+    let for_all = "[[rule]]\ndirection = \"in\"\nremove = \"X-B\"\n";
+    let rules = good(&format!("{text}{MINIMAL}{for_all}")).rules;
+    assert_eq!(["one", "two"].map(|it| rules.of(it, RuleDirection::In).len()), [1, 0]);
+    assert_refused(&text.replace("mode = \"proxy\"", ""), "need mode = \"proxy\"");
+}
+
+#[test]
 fn keys_that_a_proxy_cannot_obey_are_refused_with_their_cause() {
     let class = "[[class]]\nname = \"c\"\nmax-duration = \"1h\"\n";
-    let rule = "[[rule]]\ndirection = \"in\"\nremove = \"X-A\"\ntrunk = \"one\"\n";
+    let relay = |keys: &str| format!("[[route]]\n{keys}\nproxy = {{ relay = \"edge\" }}\n");
+    let [for_all, for_phones, with_target] =
+        ["", "source = \"phones\"", "source = \"one\"\ntarget = \"two\""].map(relay);
+    let by_nothing = relay("source = \"one\"").replace("edge", "none");
     let from = "translate-out = { fields = \"from\", match = \"1\", replace = \"2\" }";
     let stateless = "proxy = { stateless = true }";
     for (parts, cause) in [
@@ -91,7 +114,12 @@ fn keys_that_a_proxy_cannot_obey_are_refused_with_their_cause() {
         ),
         (["", "", "", "[[route]]\nnumbers = true\nrecord = \"always\"\n"], "cannot have record"),
         (["", "", "proxy = { stateless = true, parallel = true }", ""], "cannot fork"),
-        (["", "", "", rule], "rule.trunk cannot name trunk \"one\""),
+        (["", "", "", &for_all], "so it needs source"),
+        (["", "", "", &for_phones], "would relay for anybody"),
+        (["", "", "", &with_target], "a route with relay has no target"),
+        (["", "", "", &by_nothing], "there is no interface \"none\""),
+        (["", "", "proxy = { path = true, rewrite-contact = true }", ""], "leave out path or"),
+        (["", "", "proxy = { nat-ping = \"1s\" }", ""], "nat-ping must be between"),
     ] {
         assert_refused(&proxy(parts), cause);
         assert_refused(&(proxy(parts) + MINIMAL), cause);
@@ -107,7 +135,7 @@ fn sections_for_calls_need_a_b2bua_beside_the_proxy() {
             "[[lookup]]\nname = \"l\"\nuse = \"caller-name\"\ntxt = \"{1}.example\"\n",
             "asks no script, lookup",
         ),
-        ("[[rule]]\ndirection = \"in\"\nremove = \"X-A\"\n", "changes no header"),
+        ("[[rule]]\ndirection = \"in\"\nremove = \"X-A\"\n", "only by rules that name its trunks"),
         ("[admission]\nmax-calls = 5\n", "keeps no dialogs"),
         ("[[admission.limit]]\nname = \"l\"\nby = \"user\"\nmax-cps = 1\n", "no users of its own"),
         ("[[guard.fraud]]\nname = \"f\"\ncalls-per-minute = [5, 10]\n", "guard.fraud needs"),

@@ -287,7 +287,7 @@ struct Run<'a> {
     /// The final response to the caller.
     reply: Option<Message>,
     cdr: Option<Box<Cdr>>,
-    /// The call passes the proxy, which writes no CDR.
+    /// The call passes the proxy. CDRs are optional there, so its outcome is read from the messages.
     is_proxied: bool,
     has_consulted: bool,
 }
@@ -372,7 +372,7 @@ impl Run<'_> {
             Output::Store { id, wait, .. } => wait.map(|_| Input::Stored { id, replicated: true }),
             Output::FindNode { flow, data, .. } => Some(Input::Here { flow, data }),
             Output::RequestCapacity { id, .. } => Some(Input::CapacityAnswered { id }),
-            Output::Event(Event::Cdr(cdr)) => {
+            Output::Event(Event::Cdr(cdr)) if !self.is_proxied => {
                 self.cdr = Some(cdr);
                 None
             }

@@ -349,7 +349,7 @@ pub enum Command {
     MissedTime(MissedTime),
     /// BYE (or CANCEL and 503) on both legs of one call.
     Hangup(CallId),
-    /// [`Command::Hangup`] for every call: the end of a drain.
+    /// [`Command::Hangup`] for every call: the end of a drain. The proxy only writes the CDRs of its calls.
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.
     Forget(CallId),

@@ -24,7 +24,7 @@ impl fmt::Debug for ProxyKey {
     }
 }
 
-/// The first final response to an INVITE that opens a dialog through the proxy. There is no CDR.
+/// The first final response to an INVITE that opens a dialog through the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proxied {
     pub call_id: Box<str>,

@@ -45,6 +45,7 @@ fn config(now: Instant, choice: u8) -> Config {
         stateless: choice % 3 == 1,
         parallel: choice % 3 == 2,
         path: true,
+        rewrite_contact: choice % 2 == 1,
         ..ProxyOptions::default()
     };
     let route = fixtures::route("all", RouteMatch::default(), RouteTarget::To("servers".into()));

@@ -11,26 +11,28 @@
 //! A context ends with its final response. Its open branches are cancelled then, and the transaction layer
 //! sees them to their end. A later 2xx passes by its Via.
 
-use std::sync::Arc;
+mod outcome;
+
+use std::time::Instant;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cx::{Cx, Refusal, Ticket};
 use super::directory::Socket;
-use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
+use super::failure::{Failure, Failures, reason_for_cancel};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
 use super::next_hop::{self, Needs, Pick, WayToTarget, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
-use super::response::{learn, without_own_via};
-use super::token::{Credentials, Party, Reach, Siblings, short_print};
-use crate::contract::Output;
+use super::response::without_own_via;
+use super::token::{Party, Reach, Siblings, TrunkMark, short_print};
+use crate::contract::{Cdr, Output};
 use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
-use crate::net::{Destination, SendError, Target, Transmit};
-use crate::routing::{Caller, Claimed, Claims, Plan};
+use crate::net::{Destination, Flow, InterfaceId, SendError, Target, Transmit};
+use crate::routing::{Caller, Claimed, Claims, Plan, ProxyOptions};
 use crate::servers::Precedence;
 use crate::sip::{Builder, HeaderName, Lines, Message, Method, has_cookie};
 use crate::transaction::{ClientId, ClientRequest, Large, Quota, ServerId};
@@ -72,11 +74,17 @@ pub(super) struct Context {
     claims: Claims,
     forks: SmallVec<[Fork; 1]>,
     failures: Failures,
+    received: Instant,
+    is_cancelled: bool,
+    /// The CDR of a call, until it has its final response.
+    cdr: Option<Box<Cdr>>,
+    /// See [`Context::cancel_print`].
+    cancel_print: Option<u64>,
 }
 
 impl Context {
     /// Call [`Context::begin`] next.
-    pub(super) fn new(id: u64, request: Request, targets: Targets) -> Context {
+    pub(super) fn new(id: u64, received: Instant, request: Request, targets: Targets) -> Context {
         Context {
             id,
             request,
@@ -86,7 +94,17 @@ impl Context {
             claims: Claims::default(),
             forks: SmallVec::new(),
             failures: Failures::default(),
+            received,
+            is_cancelled: false,
+            cdr: None,
+            cancel_print: None,
         }
+    }
+
+    /// Set for an INVITE whose Via does not name its source. Some phones behind NAT learn their public address
+    /// from our first response, and write it into the Via of their CANCEL, which then matches no transaction.
+    pub(super) fn cancel_print(&self) -> Option<u64> {
+        self.cancel_print
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -108,6 +126,13 @@ impl Context {
                 let response = cx.own_response(flow, message, 200, "").finish();
                 cx.answer_statelessly(flow, message, response);
             }
+        }
+        if self.request.is(Method::Invite) {
+            let Request { message, flow, .. } = &self.request;
+            if is_behind_nat(flow, message) && matches!(self.manner, Manner::Stateful(_)) {
+                self.cancel_print = Some(cx.directory.signer.cancel_print(message, flow));
+            }
+            self.begin_cdr(cx);
         }
         self.admit(cx);
     }
@@ -166,6 +191,9 @@ impl Context {
         self.search = Search::Open;
         match (&self.targets, self.request.breadth) {
             (Targets::Party(party), _) => self.reach_party(cx, *party),
+            (Targets::Plan(Plan { proxy: ProxyOptions { relay: Some(interface), .. }, .. }), _) => {
+                self.relay(cx, *interface)
+            }
             (Targets::Plan(_), Some(breadth)) => self.fork_at_once(cx, breadth),
             (Targets::Plan(_), None) => {
                 self.add_fork(cx, None);
@@ -181,8 +209,7 @@ impl Context {
         let mut fork = Fork::new(trunk, party.trunk, party.reach);
         if let Some(flow) = cx.directory.flow(&party.flow) {
             let flow = front::current_flow(cx, flow, fork.trunk.as_deref(), message);
-            let uri = routes.next_route(message).or_else(|| routes.target(message));
-            let uri = uri.filter(|_| !self.request.is_addressed);
+            let uri = routes.next_uri(message).filter(|_| !self.request.is_addressed);
             fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri);
         }
         if let Some(way) = next_hop::of_moved_party(cx, message, &party) {
@@ -190,6 +217,38 @@ impl Context {
         }
         self.forks.push(fork);
         self.advance(cx, 0, None);
+    }
+
+    /// Sends the request to the host of its next URI.
+    fn relay(&mut self, cx: &mut Cx<'_>, interface: InterfaceId) {
+        let Request { message, routes, .. } = &self.request;
+        let mut fork = Fork::new(None, TrunkMark::default(), Reach::Source);
+        if let Some(uri) = routes.next_uri(message) {
+            fork.ways = next_hop::of_relay(cx, interface, self.needs(cx), message, &uri);
+        }
+        self.forks.push(fork);
+        self.advance(cx, 0, None);
+    }
+
+    fn is_relayed(&self) -> bool {
+        self.request.options.relay.is_some()
+    }
+
+    /// Gives the fork of a relayed request the trunk that its next address belongs to, if any. That trunk's
+    /// header rules apply, and its other sources may continue the dialog.
+    ///
+    /// # Errors
+    /// The trunk is disabled.
+    fn identify_relay_target(&mut self, cx: &Cx<'_>, at: usize, flow: &Flow) -> Result<(), u16> {
+        let fork = self.forks.get_mut(at).ok_or(500_u16)?;
+        fork.trunk = cx.routing.identify(flow).cloned();
+        let Some(trunk) = &fork.trunk else {
+            fork.mark = TrunkMark::default();
+            return Ok(());
+        };
+        fork.mark = cx.directory.signer.trunk(trunk.name());
+        let is_exempt = self.request.is_emergency || follows_invite(&self.request.message);
+        if trunk.is_enabled() || is_exempt { Ok(()) } else { Err(503) }
     }
 
     /// The forks divide the breadth, so that all proxies together never have more branches (RFC 5393 §5.3.3).
@@ -313,8 +372,11 @@ impl Context {
     /// The way is unusable: the status for the sender if no other way does better.
     fn send(&mut self, cx: &mut Cx<'_>, at: usize, dest: Destination) -> Result<(), u16> {
         let directory = cx.directory;
-        let fork = self.forks.get(at).ok_or(500_u16)?;
         let socket = directory.socket_to(&dest).ok_or(500_u16)?;
+        if self.is_relayed() {
+            self.identify_relay_target(cx, at, &socket.flow_to(&dest))?;
+        }
+        let fork = self.forks.get(at).ok_or(500_u16)?;
         let target = Target::of_flow(&socket.flow_to(&dest));
         if self.request.needs_tls(cx) && !target.transport.is_secure() {
             return Err(480);
@@ -330,8 +392,14 @@ impl Context {
         let Fork { mark: trunk, reach, breadth, .. } = *fork;
         let hop = self.targets.hop(fork.hop);
         let siblings = self.siblings(cx, fork, socket, print);
-        let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth, siblings };
+        let number = match hop {
+            Some(hop) => Some(hop.numbers.ruri.as_str()),
+            None => self.targets.plan().map(Plan::called),
+        };
+        let departure =
+            Departure { socket, dest, branch, trunk, reach, hop, number, breadth, siblings };
         let data = forward::write(directory, &self.request, &departure).ok_or(500_u16)?;
+        let data = directory.apply_outbound_rules(fork.trunk.as_deref(), data);
         let large = fork.large(cx, &dest, &data);
         let leaves_by_udp = large == Large::Udp && !target.transport.is_reliable();
         if leaves_by_udp && data.len() > DATAGRAM_BYTES_MAX {
@@ -512,6 +580,9 @@ impl Context {
                 if let Some(trunk) = self.forks.get(at).and_then(Fork::routed_trunk) {
                     trunk.note_delay(cx.now.saturating_duration_since(branch.sent_at));
                 }
+                if let Some(cdr) = &mut self.cdr {
+                    cdr.ringing_ms.get_or_insert(cx.clock.unix_ms(cx.now));
+                }
                 Progress::Ringing(cx.now)
             }
         };
@@ -521,22 +592,6 @@ impl Context {
         {
             self.respond(cx, status, without_own_via(response).finish());
         }
-    }
-
-    fn answered(&mut self, cx: &mut Cx<'_>, at: usize, client: ClientId, response: &Message) {
-        let is_open = self.branch_of(at, client).is_some();
-        let Some(fork) = self.forks.get_mut(at) else { return };
-        if is_open {
-            fork.enter(cx, Stage::Ended);
-        }
-        if self.request.is_call()
-            && let Some(trunk) = fork.routed_trunk()
-        {
-            trunk.note_end(true);
-        }
-        let trunk = fork.trunk.as_ref().map(|trunk| trunk.name().clone());
-        self.forward_final(cx, response, without_own_via(response).finish(), trunk);
-        self.close(cx, Some(200));
     }
 
     /// The transaction of a branch has ended without a final response.
@@ -590,6 +645,7 @@ impl Context {
     }
 
     fn fail(&mut self, cx: &mut Cx<'_>, at: usize, branch: &OpenBranch, failure: Failure) {
+        self.note_attempt(at, branch, Some(&failure));
         let Some(fork) = self.forks.get(at) else { return };
         // A proxy behind this one is silent on other requests while their recipient is (RFC 4320 §4.1).
         let expects_response = self.request.is(Method::Invite) || self.request.is(Method::Register);
@@ -598,9 +654,11 @@ impl Context {
         }
         let has_rung = matches!(branch.progress, Progress::Ringing(_));
         // The party of a token has the request, unless it could not be sent.
-        let is_of_address = match fork.hop {
-            Some(_) => failure.is_of_address(),
-            None => matches!(failure, Failure::Unsent(_)) && branch.progress == Progress::None,
+        let is_of_address = match self.targets {
+            Targets::Plan(_) => failure.is_of_address(),
+            Targets::Party(_) => {
+                matches!(failure, Failure::Unsent(_)) && branch.progress == Progress::None
+            }
         };
         if self.search == Search::Open && is_of_address && !has_rung && !fork.ways.is_empty() {
             cx.outbox.stats.failovers += 1;
@@ -631,7 +689,7 @@ impl Context {
             && source.as_ref().is_some_and(|it| front::seeks_dialog(cx, it, message));
         let is_wrong_cell = seeks_dialog && failure.status() == 481;
         let goes_on = goes_on || (has_next_target && (is_silent_cell || is_wrong_cell));
-        let is_flow = fork.hop.is_none()
+        let is_flow = self.targets.plan().is_none()
             && !self.request.is_addressed
             && is_bound_to_flow(fork.reach, fork.trunk.as_deref());
         let failure = match failure {
@@ -669,6 +727,7 @@ impl Context {
             why.copy(cancel, HeaderName::Reason);
         }
         self.search = Search::Cancelled;
+        self.is_cancelled = true;
         if self.forks.iter().all(|fork| fork.open_branch().is_none()) {
             self.failures.add(Failure::Own(487), None);
         }
@@ -692,76 +751,6 @@ impl Context {
         }
     }
 
-    /// Sends the best failure once every fork has ended.
-    fn conclude(&mut self, cx: &mut Cx<'_>) {
-        if self.is_over() || self.forks.iter().any(|fork| !matches!(fork.stage(), Stage::Ended)) {
-            return;
-        }
-        self.search = Search::Over;
-        if matches!(self.manner, Manner::Broadcast | Manner::Scattered) {
-            return;
-        }
-        match self.failures.verdict(self.request.is(Method::Invite), cx.directory.is_front()) {
-            Verdict::Forward { data, response, trunk } => {
-                self.forward_final(cx, &response, data, trunk)
-            }
-            Verdict::Own(status) => {
-                let Request { flow, message, .. } = &self.request;
-                let data = cx.own_response(flow, message, status, "").finish();
-                self.respond(cx, status, data);
-                self.report(cx, status, None);
-            }
-        }
-    }
-
-    fn forward_final(
-        &self,
-        cx: &mut Cx<'_>,
-        response: &Message,
-        data: Bytes,
-        trunk: Option<Arc<str>>,
-    ) {
-        let status = response.status().unwrap_or(500);
-        self.respond(cx, status, data);
-        let Request { flow, message, .. } = &self.request;
-        learn(cx, flow, Credentials::of(message), Some(message), response);
-        self.report(cx, status, trunk);
-    }
-
-    fn report(&self, cx: &mut Cx<'_>, status: u16, target: Option<Arc<str>>) {
-        if let Some(source) = &self.request.source {
-            let route = self.targets.plan().map(|plan| plan.route.clone());
-            cx.report_outcome(&self.request.message, source, route, target, status);
-        }
-    }
-
-    fn respond(&self, cx: &mut Cx<'_>, status: u16, data: Bytes) {
-        match self.manner {
-            // The source may be forged. A real one repeats its INVITE until it has a response.
-            Manner::Stateful(server)
-                if status >= 300 && self.request.source.as_ref().is_some_and(|it| it.is_open()) =>
-            {
-                cx.txn.refuse_once(cx.now, server, status, data);
-            }
-            // An error means that the sender of another request than INVITE has given up (RFC 4320 §4.2).
-            Manner::Stateful(server) => _ = cx.txn.respond(cx.now, server, status, data),
-            Manner::Stateless => {
-                cx.answer_statelessly(&self.request.flow, &self.request.message, data)
-            }
-            Manner::Broadcast | Manner::Scattered => {}
-        }
-    }
-
-    fn refuse(&mut self, cx: &mut Cx<'_>, mut refusal: Box<Refusal>) {
-        let status = refusal.status;
-        // A transaction needs its final response.
-        refusal.is_silent = false;
-        if let Some(data) = cx.note_refusal(&self.request.flow, &self.request.message, refusal) {
-            self.respond(cx, status, data);
-        }
-        self.close(cx, None);
-    }
-
     /// Ends the context, and cancels its open branches. `cause` is the status for their Reason.
     pub(super) fn close(&mut self, cx: &mut Cx<'_>, cause: Option<u16>) {
         for fork in &mut self.forks {
@@ -776,6 +765,13 @@ impl Context {
         }
         self.search = Search::Over;
     }
+}
+
+fn is_behind_nat(flow: &Flow, request: &Message) -> bool {
+    request.via().is_ok_and(|via| {
+        via.port.unwrap_or(flow.transport.default_port()) != flow.remote.port()
+            || via.host.trim_matches(['[', ']']).parse() != Ok(flow.remote.ip())
+    })
 }
 
 /// The sender has its 200 and repeats nothing, so a CANCEL gets a short transaction if there is room for one.

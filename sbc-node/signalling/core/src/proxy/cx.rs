@@ -8,12 +8,15 @@ use bytes::Bytes;
 
 use super::directory::Directory;
 use super::moved::MovedParties;
+use super::pings::Pings;
 use super::recent::Recent;
+use super::records::{self, AnsweredCalls};
 use crate::contract::{Event, Output, Proxied, ProxyStats, ResolveId, SendToken, WallClock};
 use crate::grounds::Grounds;
 use crate::net::Flow;
 use crate::redact;
 use crate::routing::{Reject, RejectCause, Routing, Trunk};
+use crate::rules::{self, RuleDirection};
 use crate::sip::{self, Builder, HeaderName, Message, Method};
 use crate::timer::TimerWheel;
 use crate::transaction::{PROXY_TOKEN, TransactionLayer};
@@ -147,6 +150,8 @@ pub(super) struct Cx<'a> {
     pub(super) outbox: &'a mut Outbox,
     pub(super) recent: &'a mut Recent,
     pub(super) moved: &'a mut MovedParties,
+    pub(super) answered: &'a mut AnsweredCalls,
+    pub(super) pings: &'a mut Pings,
 }
 
 impl Cx<'_> {
@@ -165,6 +170,16 @@ impl Cx<'_> {
             out.header(HeaderName::Server, &**product);
         }
         out
+    }
+
+    /// A message after the header rules of the trunk that has sent it; `None` if they change nothing.
+    pub(super) fn apply_inbound_rules(&self, flow: &Flow, message: &Message) -> Option<Message> {
+        if self.directory.config.rules.is_empty() {
+            return None;
+        }
+        let trunk = self.routing.identify(flow).map(|trunk| &**trunk);
+        let changed = rules::apply(self.directory.rules(trunk, RuleDirection::In), message)?;
+        Some(changed.message)
     }
 
     /// Whether an ACK belongs to a response of the proxy itself.
@@ -204,6 +219,7 @@ impl Cx<'_> {
         }
         let response = (!refusal.is_silent).then(|| out.finish());
         if let Some(source) = self.routing.identify(flow).cloned() {
+            records::refused(self, flow, request, &source, &refusal);
             self.report_outcome(
                 request,
                 &source,

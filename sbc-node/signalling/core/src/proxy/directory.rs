@@ -3,12 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 
 use super::token::{FlowMark, Signer, SocketMark, TrunkMark};
 use crate::contract::Config;
 use crate::net::{Destination, Flow, Host, Interface, InterfaceId, Listener, Mode, Target};
 use crate::routing::{Trunk, TrunkId};
+use crate::rules::{self, Rule, RuleDirection};
 use crate::sip::UriRef;
 
 /// A listener of the proxy, with the texts that name it.
@@ -58,6 +60,8 @@ impl Socket {
 pub(super) struct Directory {
     pub(super) config: Arc<Config>,
     pub(super) signer: Signer,
+    /// Whether a route relays by the Request-URI.
+    pub(super) has_relay: bool,
     /// By interface and listener. An interface of the B2BUA has none.
     sockets: Vec<Vec<Socket>>,
     trunks: HashMap<TrunkMark, TrunkId>,
@@ -69,7 +73,8 @@ impl Directory {
         let sockets = config.interfaces.iter().map(|it| sockets_of(it, &signer)).collect();
         let trunks = config.routing.trunks().filter(|trunk| trunk.config.mode == Mode::Proxy);
         let trunks = trunks.map(|trunk| (signer.trunk(trunk.name()), trunk.id)).collect();
-        Directory { config, signer, sockets, trunks }
+        let has_relay = config.routing.has_relay();
+        Directory { config, signer, has_relay, sockets, trunks }
     }
 
     /// `None` unless it is an interface of the proxy.
@@ -80,6 +85,24 @@ impl Directory {
     /// Whether the proxy is the front of a fleet.
     pub(super) fn is_front(&self) -> bool {
         self.config.routing.fleet.is_some()
+    }
+
+    /// The header rules for the messages of a trunk. A front has none, because its cells apply them.
+    pub(super) fn rules(&self, trunk: Option<&Trunk>, direction: RuleDirection) -> &[Arc<Rule>] {
+        match trunk {
+            Some(trunk) if !self.is_front() => self.config.rules.of(trunk.name(), direction),
+            Some(_) | None => &[],
+        }
+    }
+
+    /// Applies the header rules of a trunk to a message that is about to leave for it.
+    pub(super) fn apply_outbound_rules(&self, trunk: Option<&Trunk>, data: Bytes) -> Bytes {
+        match trunk {
+            Some(trunk) if !self.is_front() => {
+                rules::finish(&self.config.rules, trunk.name(), data)
+            }
+            Some(_) | None => data,
+        }
     }
 
     pub(super) fn trunk(&self, mark: TrunkMark) -> Option<&Arc<Trunk>> {
@@ -133,6 +156,7 @@ impl Directory {
 
     pub(super) fn names_us(&self, uri: &UriRef<'_>) -> bool {
         self.sockets.iter().flatten().any(|socket| socket.is_named_by(uri))
+            || self.config.interfaces.iter().any(|interface| has_alias(interface, uri))
     }
 
     /// Whether this node listens at an address, in either mode.
@@ -140,6 +164,21 @@ impl Directory {
         let mut listeners = self.config.interfaces.iter().flat_map(|it| &it.listeners);
         listeners.any(|listener| listener.local == address)
     }
+}
+
+/// An alias without a port stands for the ports of the interface's listeners.
+fn has_alias(interface: &Interface, uri: &UriRef<'_>) -> bool {
+    let listens_at = |port| {
+        interface.listeners.iter().any(|it| it.advertise_port == port || it.local.port() == port)
+    };
+    interface.aliases.iter().any(|(host, own_port)| {
+        let has_host = match host {
+            Host::Ip(own) => uri.ip() == Some(*own),
+            Host::Name(own) => own.eq_ignore_ascii_case(uri.host().trim_end_matches('.')),
+        };
+        has_host
+            && uri.port().is_none_or(|port| own_port.map_or(listens_at(port), |own| own == port))
+    })
 }
 
 fn sockets_of(interface: &Interface, signer: &Signer) -> Vec<Socket> {

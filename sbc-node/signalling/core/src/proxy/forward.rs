@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::contacts;
 use super::directory::{Directory, Socket};
 use super::next_hop::{is_bound_to_flow, is_usual_port};
 use super::request::{MAX_BREADTH, Request, is_new};
@@ -28,6 +29,8 @@ pub(super) struct Departure<'a> {
     pub(super) reach: Reach,
     /// The target, if a route has chosen it.
     pub(super) hop: Option<&'a Hop>,
+    /// The called number after translation, if a route has chosen the target or relays the request.
+    pub(super) number: Option<&'a str>,
     /// Its part of the request's Max-Breadth, if the request is forked.
     pub(super) breadth: Option<u32>,
     pub(super) siblings: Option<Siblings>,
@@ -42,8 +45,11 @@ pub(super) fn write(
     let message = &request.message;
     let arrival = directory.socket_of(&request.flow)?;
     let mut edit = Edit::of(message);
-    address(&mut edit, directory, request, departure.hop);
+    address(&mut edit, directory, request, departure);
     match message.method() {
+        Some(Method::Register) if request.options.rewrite_contact => {
+            rewrite_contacts(&mut edit, directory, request, arrival, departure);
+        }
         Some(Method::Register) if request.options.path => {
             add_path(&mut edit, directory, request, arrival, departure);
         }
@@ -102,10 +108,21 @@ fn trunk_for_cell<'a>(
 }
 
 /// Sets the Request-URI and the Route (RFC 3261 §16.4; §16.6, steps 2 and 6).
-fn address(edit: &mut Edit<'_>, directory: &Directory, request: &Request, hop: Option<&Hop>) {
+fn address(
+    edit: &mut Edit<'_>,
+    directory: &Directory,
+    request: &Request,
+    departure: &Departure<'_>,
+) {
     let Request { message, routes, .. } = request;
-    // A cell translates the numbers itself.
-    let changed = hop.filter(|_| !directory.is_front()).and_then(|hop| uri_for(message, hop));
+    let hop = departure.hop;
+    let changed = match departure.number {
+        // A cell translates the numbers itself.
+        Some(_) if directory.is_front() => None,
+        Some(number) => uri_for(message, number, hop),
+        None if routes.is_for_binding => contacts::request_uri(message),
+        None => None,
+    };
     // No Route may replace a Request-URI that the routes have judged.
     let strict_router = routes.next_route(message).filter(|uri| hop.is_none() && !uri.is_loose());
     if strict_router.is_none() && !routes.is_from_strict_router {
@@ -137,18 +154,17 @@ fn without_headers<'a>(uri: &UriRef<'a>) -> &'a str {
 
 /// The Request-URI with the number and the domain of a target, and without a `maddr` that could lead on;
 /// `None` if it stays as it is. That of a REGISTER names the registrar's domain, which stays.
-fn uri_for(request: &Message, hop: &Hop) -> Option<String> {
+fn uri_for(request: &Message, number: &str, hop: Option<&Hop>) -> Option<String> {
     let uri = request.request_uri().ok()?;
     let has_maddr = uri.params().has("maddr");
     if request.method() == Some(&Method::Register) {
         return has_maddr.then(|| format!("{}:{}", uri.scheme_str(), uri.host()));
     }
-    let number = hop.numbers.ruri.as_str();
     let is_same = *bare_user(called(uri), uri.is_phone()) == *number;
     if is_service(number) {
         return (!is_same).then(|| number.to_owned());
     }
-    let domain = hop.trunk.config.domain.as_deref();
+    let domain = hop.and_then(|hop| hop.trunk.config.domain.as_deref());
     if is_same && domain.is_none() && !has_maddr {
         return None;
     }
@@ -162,10 +178,10 @@ fn uri_for(request: &Message, hop: &Hop) -> Option<String> {
         (Scheme::Tel, None) => format!("tel:{user}"),
         (Scheme::Tel, Some(domain)) => format!("sip:{user}{at}{domain};user=phone"),
         (Scheme::Other, Some(domain)) => format!("sip:{user}{at}{domain}"),
-        (Scheme::Other, None) if hop.peer().host.contains(':') => {
-            format!("sip:{user}{at}[{}]", hop.peer().host)
-        }
-        (Scheme::Other, None) => format!("sip:{user}{at}{}", hop.peer().host),
+        (Scheme::Other, None) => match &hop?.peer().host {
+            host if host.contains(':') => format!("sip:{user}{at}[{host}]"),
+            host => format!("sip:{user}{at}{host}"),
+        },
         (Scheme::Sip | Scheme::Sips, _) => {
             let mut text =
                 format!("{}:{user}{at}{}", uri.scheme_str(), domain.unwrap_or(uri.host()));
@@ -247,6 +263,24 @@ fn add_path(
         let tags = message.header(HeaderName::Supported).unwrap_or("");
         edit.set(HeaderName::Supported, (tags, if tags.is_empty() { "path" } else { ", path" }));
     }
+}
+
+/// Makes the registrar send its requests for a phone to the proxy, which passes them on by the phone's flow.
+fn rewrite_contacts(
+    edit: &mut Edit<'_>,
+    directory: &Directory,
+    request: &Request,
+    arrival: &Socket,
+    departure: &Departure<'_>,
+) {
+    let phone = sender(directory, request, arrival, Reach::Flow);
+    let token = directory.signer.seal_path(&phone, departure.trunk, request.options.stateless);
+    let socket = departure.socket;
+    let mut uri = format!("sip:{}@{}", token.text(), socket.address);
+    if let Some(name) = socket.listener.transport.uri_param() {
+        uri.extend([";transport=", name]);
+    }
+    contacts::rewrite(edit, &request.message, &uri);
 }
 
 fn sender(directory: &Directory, request: &Request, arrival: &Socket, reach: Reach) -> Party {

@@ -1,7 +1,7 @@
 //! The SIP proxy of one shard (RFC 3261 §16), without sockets and clocks.
 //!
-//! It writes no record: all that a later message needs travels in signed tokens, so any node with the key
-//! continues any dialog. Only the new flow of a party that has moved is known to this node alone.
+//! It replicates nothing: all that a later message needs travels in signed tokens, so any node with the key
+//! continues any dialog. Only moved parties, open CDRs and NAT pings are known to this node alone.
 //! `docs/reference/proxy-rules.md` has its rules.
 //!
 //! ```text
@@ -19,10 +19,13 @@
 //! | `inherited.rs` | calls with several branches that another node has begun |
 //! | `request.rs`, `route_set.rs` | the checks of a request, its Route and its route |
 //! | `next_hop.rs` | the only source of the addresses that requests go to |
+//! | `contacts.rs`, `pings.rs` | phones of a registrar without Path, and NAT pings |
+//! | `records.rs` | CDRs |
 //! | `front.rs` | the requests of a fleet's cells |
 //! | `cx.rs`, `directory.rs`, `recent.rs`, `moved.rs` | the state that all requests share |
 //! | `token.rs` | branches and tokens |
 
+mod contacts;
 mod context;
 mod cx;
 mod directory;
@@ -34,7 +37,9 @@ mod inherited;
 mod moved;
 mod next_hop;
 mod passwords;
+mod pings;
 mod recent;
+mod records;
 mod request;
 mod response;
 mod route_set;
@@ -52,7 +57,9 @@ use directory::Directory;
 use failure::Failure;
 use inherited::{InheritedCalls, OwnRequest};
 use moved::MovedParties;
+use pings::Pings;
 use recent::Recent;
+use records::AnsweredCalls;
 use token::concerns;
 
 pub(crate) use cx::{RefusalReport, ShardView};
@@ -60,7 +67,7 @@ pub(crate) use front::Onward;
 pub(crate) use request::is_new;
 
 use crate::call_id::CallId;
-use crate::contract::{Config, Input, Output, ProxyStats};
+use crate::contract::{Command, Config, Input, Output, ProxyStats};
 use crate::ids::{Branch, Ids};
 use crate::net::Flow;
 use crate::servers::Server;
@@ -75,6 +82,8 @@ pub(crate) struct Proxy {
     outbox: Outbox,
     recent: Recent,
     moved: MovedParties,
+    answered: AnsweredCalls,
+    pings: Pings,
     contexts: Contexts,
 }
 
@@ -82,6 +91,8 @@ pub(crate) struct Proxy {
 #[derive(Default)]
 struct Contexts {
     open: HashMap<u64, Box<Context>>,
+    /// The ids of the open contexts that have a [`Context::cancel_print`].
+    by_cancel_print: HashMap<u64, u64>,
     inherited: InheritedCalls,
     last_id: u64,
 }
@@ -97,6 +108,8 @@ impl Proxy {
             outbox: Outbox::default(),
             recent: Recent::new(now),
             moved: MovedParties::default(),
+            answered: AnsweredCalls::default(),
+            pings: Pings::default(),
             contexts: Contexts::default(),
         }
     }
@@ -188,6 +201,10 @@ impl Proxy {
                 contexts.settle(cx);
                 return false;
             }
+            Input::Command(Command::HangupAll) => {
+                records::write_all(cx);
+                return false;
+            }
             _ => return false,
         }
         contexts.settle(cx);
@@ -203,6 +220,8 @@ impl Proxy {
             contexts.with(ticket, |context| context.timer(&mut cx, ticket.fork()));
             contexts.inherited.timer(&mut cx, ticket);
         }
+        records::expire(&mut cx);
+        pings::send_due(&mut cx);
         contexts.settle(&mut cx);
     }
 
@@ -218,7 +237,8 @@ impl Proxy {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.txn.deadline().into_iter().chain(self.timers.deadline()).min()
+        let own = [self.timers.deadline(), self.answered.deadline(), self.pings.deadline()];
+        self.txn.deadline().into_iter().chain(own.into_iter().flatten()).min()
     }
 
     pub(crate) fn stats(&self) -> ProxyStats {
@@ -236,9 +256,23 @@ impl Proxy {
 
     fn split<'a>(&'a mut self, view: ShardView<'a>) -> (Cx<'a>, &'a mut Contexts) {
         let ShardView { now, clock, routing, is_draining } = view;
-        let Proxy { directory, txn, timers, outbox, recent, moved, contexts } = self;
+        let Proxy { directory, txn, timers, outbox, recent, moved, answered, pings, contexts } =
+            self;
         (
-            Cx { now, clock, routing, is_draining, directory, txn, timers, outbox, recent, moved },
+            Cx {
+                now,
+                clock,
+                routing,
+                is_draining,
+                directory,
+                txn,
+                timers,
+                outbox,
+                recent,
+                moved,
+                answered,
+                pings,
+            },
             contexts,
         )
     }
@@ -250,6 +284,14 @@ impl Contexts {
         if cx.txn.knows(key) {
             return cx.txn.handle_keyed(cx.now, flow, message, key);
         }
+        if message.method() == Some(&Method::Cancel)
+            && let Some(&id) =
+                self.by_cancel_print.get(&cx.directory.signer.cancel_print(&message, &flow))
+        {
+            let response = cx.own_response(&flow, &message, 200, "").finish();
+            cx.answer_statelessly(&flow, &message, response);
+            return self.with(Ticket::new(id, 0), |context| context.cancel(cx, Some(&message)));
+        }
         self.forward(cx, flow, &message, onward);
     }
 
@@ -259,6 +301,8 @@ impl Contexts {
         if is_ack && cx.acknowledges_own_response(message) {
             return;
         }
+        let changed = cx.apply_inbound_rules(&flow, message);
+        let message = changed.as_ref().unwrap_or(message);
         let (request, targets) = match request::examine(cx, flow, message, onward, None) {
             Ok(Some(accepted)) => accepted,
             Ok(None) => return,
@@ -270,7 +314,7 @@ impl Contexts {
             return cx.refuse(&flow, message, refusal);
         }
         self.last_id += 1;
-        self.begin(cx, Context::new(self.last_id, request, targets), has_room);
+        self.begin(cx, Context::new(self.last_id, cx.now, request, targets), has_room);
     }
 
     /// Sends the ACK or CANCEL of an inherited call, if it has the route of its INVITE.
@@ -282,7 +326,7 @@ impl Contexts {
         }
         let has_room = self.open.len() < cx.txn.config().max_servers;
         self.last_id += 1;
-        self.begin(cx, Context::new(self.last_id, request, targets), has_room);
+        self.begin(cx, Context::new(self.last_id, cx.now, request, targets), has_room);
     }
 
     /// Begins the context with the last id, and keeps it if it has to wait.
@@ -292,6 +336,9 @@ impl Contexts {
             return;
         }
         if has_room {
+            if let Some(print) = context.cancel_print() {
+                self.by_cancel_print.insert(print, self.last_id);
+            }
             self.open.insert(self.last_id, Box::new(context));
         } else {
             context.close(cx, None);
@@ -303,6 +350,9 @@ impl Contexts {
         let Some(context) = self.open.get_mut(&ticket.context()) else { return };
         operation(context);
         if context.is_over() {
+            if let Some(print) = context.cancel_print() {
+                self.by_cancel_print.remove(&print);
+            }
             self.open.remove(&ticket.context());
         }
     }
@@ -353,6 +403,10 @@ impl Contexts {
     }
 
     fn response(&mut self, cx: &mut Cx<'_>, flow: Flow, response: Message) {
+        if pings::is_pong(&response) {
+            return;
+        }
+        let response = cx.apply_inbound_rules(&flow, &response).unwrap_or(response);
         let is_cancel = concerns(&response, "CANCEL");
         let branch = Branch::parse(response.branch().as_bytes());
         let branch = branch.filter(|branch| cx.txn.has_client(*branch, is_cancel));

@@ -1,10 +1,14 @@
 //! The addresses to which a request may go. Each belongs to the target of a route or to the party of a
-//! token: a URI only chooses among them, so the proxy is never an open relay.
+//! token, and a URI only chooses among them. Only a relaying route follows a URI, and no open trunk can use
+//! one. So the proxy is never an open relay.
+
+use std::net::IpAddr;
 
 use smallvec::{SmallVec, smallvec};
 
 use super::cx::Cx;
 use super::token::{Party, Reach};
+use crate::affinity::Affinity;
 use crate::net::{Destination, Flow, InterfaceId, NextHop, ResolveQuery, Target, Transport};
 use crate::routing::{Hop, Peer, Trunk};
 use crate::servers::Precedence;
@@ -31,10 +35,12 @@ pub(super) enum Pick {
     DomainFor(InterfaceId, Target),
     /// Those that belong to the trunk of the party with this flow and own port.
     OfTrunk(Flow, Option<u16>),
+    /// Those that a relay by this interface may reach.
+    Relay(InterfaceId, Needs),
 }
 
 /// The demands of a request on the ways to a route's target.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Needs {
     /// The address group at which it has arrived.
     pub(super) group: u32,
@@ -84,6 +90,72 @@ fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<WayToTarge
     Some(WayToTarget::To(Destination::Target { interface: interface.id, target }))
 }
 
+/// The ways to the host of a URI (RFC 3263), for a relaying route. `maddr` is not followed.
+pub(super) fn of_relay(
+    cx: &Cx<'_>,
+    interface: InterfaceId,
+    needs: Needs,
+    request: &Message,
+    uri: &UriRef<'_>,
+) -> Ways {
+    let mut transport = None;
+    if let Some(name) = uri.params().get("transport") {
+        transport = Transport::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(name));
+        // A WebSocket client accepts no connections (RFC 7118 §5).
+        if matches!(transport, None | Some(Transport::Ws | Transport::Wss)) {
+            return Ways::new();
+        }
+    }
+    let sips = needs.tls || uri.scheme() == Scheme::Sips;
+    if sips {
+        transport = Some(Transport::Tls);
+    }
+    if let Some(ip) = uri.ip() {
+        let transport = transport.unwrap_or(Transport::Udp);
+        let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
+        return relayed(cx, interface, needs, &[Target::new(transport, addr)]);
+    }
+    let query = ResolveQuery {
+        host: uri.host().to_owned(),
+        port: uri.port(),
+        transport,
+        sips,
+        interface,
+        // The CANCEL and the answer to a challenge must find the same server.
+        affinity: Some(Affinity::of(request.call_id().unwrap_or(""))),
+    };
+    smallvec![WayToTarget::Name(Box::new((query, Pick::Relay(interface, needs))))]
+}
+
+fn relayed(cx: &Cx<'_>, id: InterfaceId, needs: Needs, targets: &[Target]) -> Ways {
+    let Some(interface) = cx.directory.interface(id) else { return Ways::new() };
+    let targets = targets.iter().map(|target| interface.from_group(*target, needs.group));
+    let ways = targets.map(|target| Destination::Target { interface: id, target });
+    let usable = ways.filter(|dest| may_relay_to(cx, dest));
+    usable.take(ADDRESSES_MAX).map(WayToTarget::To).collect()
+}
+
+/// Whoever controls a name chooses its addresses. So a relay reaches only single other hosts: no group, no
+/// link-local address, and no service of this node.
+fn may_relay_to(cx: &Cx<'_>, dest: &Destination) -> bool {
+    let Some(socket) = cx.directory.socket_to(dest) else { return false };
+    let Flow { local, remote, .. } = socket.flow_to(dest);
+    let ip = remote.ip().to_canonical();
+    let is_special = match ip {
+        IpAddr::V4(ip) => ip.is_broadcast() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    if is_special || ip.is_unspecified() || ip.is_multicast() {
+        return false;
+    }
+    // A proxy that listens on loopback has its peers there.
+    if ip.is_loopback() {
+        return local.ip().is_loopback() && !cx.directory.listens_at(remote);
+    }
+    let mut listeners = cx.directory.config.interfaces.iter().flat_map(|it| &it.listeners);
+    !listeners.any(|listener| listener.local.ip() == ip)
+}
+
 /// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the
 /// address of its flow. `trunk` is `None` if a reload has removed it.
 pub(super) fn of_party(
@@ -104,9 +176,35 @@ pub(super) fn of_party(
         ways.extend(of_uri(cx, flow, party, trunk, &uri));
     }
     if flow.conn.is_none() {
-        ways.push(of_address(flow.interface, Target::of_flow(flow), reach, trunk));
+        let way = of_relayed_party(flow, trunk, uri);
+        ways.push(
+            way.unwrap_or_else(|| of_address(flow.interface, Target::of_flow(flow), reach, trunk)),
+        );
     }
     ways
+}
+
+/// The way to a party that a relay has reached by TLS. No peer of a trunk names that party, so its certificate
+/// is checked against the name in the URI.
+fn of_relayed_party(
+    flow: &Flow,
+    trunk: Option<&Trunk>,
+    uri: Option<UriRef<'_>>,
+) -> Option<WayToTarget> {
+    if !flow.transport.is_secure() || trunk.is_some_and(|it| !it.config.peers.is_empty()) {
+        return None;
+    }
+    let uri = uri.filter(|uri| uri.is_sip() && uri.ip().is_none())?;
+    let query = ResolveQuery {
+        host: uri.host().to_owned(),
+        port: uri.port(),
+        transport: Some(flow.transport),
+        sips: uri.scheme() == Scheme::Sips,
+        interface: flow.interface,
+        affinity: None,
+    };
+    let pick = Pick::DomainFor(flow.interface, Target::of_flow(flow));
+    Some(WayToTarget::Name(Box::new((query, pick))))
 }
 
 /// The flow from which a party has sent its last request, if its token has another.
@@ -214,6 +312,7 @@ pub(super) fn picked(cx: &Cx<'_>, pick: Pick, trunk: Option<&Trunk>, targets: &[
             let interface = flow.interface;
             own.map(|target| WayToTarget::To(Destination::Target { interface, target })).collect()
         }
+        (Pick::Relay(interface, needs), _) => relayed(cx, interface, needs, targets),
         (Pick::OfTrunk(..), None) | (Pick::All, _) => Ways::new(),
     }
 }

@@ -323,6 +323,10 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
         query.seeks_dialog = front::seeks_dialog(cx, source, message);
     }
     query.follows_invite = follows_invite;
+    if directory.has_relay {
+        let uri = request.routes.next_uri(message);
+        query.is_local = uri.is_none_or(|uri| !uri.is_sip() || directory.names_us(&uri));
+    }
     if follows_invite {
         query.method = Some(&Method::Invite);
     }
@@ -332,7 +336,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     if request.is_call() && !plan.emergency && !is_front {
         cx.routing.table().screen_request(source, message).map_err(Refusal::of)?;
     }
-    if !is_front && !stays_with_targets(cx, request, &plan) {
+    if !is_front && plan.proxy.relay.is_none() && !stays_with_targets(cx, request, &plan) {
         cx.outbox.stats.forged_routes += 1;
         return Err(Refusal::new(403, "its Route names no target of its route"));
     }

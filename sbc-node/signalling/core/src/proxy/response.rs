@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::contacts;
 use super::cx::Cx;
 use super::next_hop::stands_for;
 use super::passwords::FinalResponse;
@@ -48,8 +49,15 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     if status == 503 && !token.is_stateless && !cx.directory.is_front() {
         edit.status(500).remove_first(HeaderName::RetryAfter, usize::MAX);
     }
-    let data = edit.finish();
     let is_success = status / 100 == 2;
+    if is_success {
+        contacts::restore(&mut edit, cx.directory, response);
+    }
+    let mut data = edit.finish();
+    if !cx.directory.config.rules.is_empty() {
+        let sender = cx.routing.identify(&flow).map(|trunk| &**trunk);
+        data = cx.directory.apply_outbound_rules(sender, data);
+    }
     let needs_server = if is_success { flow.transport.is_reliable() } else { !token.is_stateless };
     if needs_server
         && concerns(response, "INVITE")
@@ -98,9 +106,7 @@ pub(super) fn learn(
     if !is_register && !credentials.has_any() {
         return;
     }
-    // Some registrars list no binding (against RFC 3261 §10.3), and so grant what the phone has asked for.
-    let bindings = request.filter(|_| !response.has(HeaderName::Contact)).unwrap_or(response);
-    let until = (is_register && status / 100 == 2).then(|| cx.now + lifetime(bindings));
+    let until = (is_register && status / 100 == 2).then(|| cx.now + granted(request, response));
     if let Some(until) = until
         && flow.conn.is_some()
     {
@@ -113,8 +119,14 @@ pub(super) fn learn(
     FinalResponse { flow, credentials, request, response }.report(guard, cx.now, until);
 }
 
+/// The time for which the 2xx to a REGISTER keeps its phone registered.
+pub(super) fn granted(request: Option<&Message>, response: &Message) -> Duration {
+    // Some registrars list no binding (against RFC 3261 §10.3), and so grant what the phone has asked for.
+    lifetime(request.filter(|_| !response.has(HeaderName::Contact)).unwrap_or(response))
+}
+
 /// The longest lifetime of the bindings in a REGISTER or its 2xx.
-fn lifetime(message: &Message) -> Duration {
+pub(super) fn lifetime(message: &Message) -> Duration {
     let general = message.number(HeaderName::Expires).ok().flatten().unwrap_or(EXPIRES_DEFAULT_S);
     let contacts = message.all::<NameAddr<'_>>(HeaderName::Contact).flatten();
     let each = contacts.map(|it| it.params.get("expires").and_then(|text| text.parse().ok()));

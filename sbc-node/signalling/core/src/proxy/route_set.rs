@@ -1,5 +1,6 @@
 //! The Route of a request: the values that name the proxy, and the rest (RFC 3261 §16.4).
 
+use super::contacts;
 use super::directory::Directory;
 use super::token::{ROUTE_TOKEN_MIN, RouteToken};
 use crate::net::Flow;
@@ -23,6 +24,8 @@ pub(super) struct RouteSet {
     pub(super) own: usize,
     /// A strict router has put our URI into the Request-URI, and the target into the last value.
     pub(super) is_from_strict_router: bool,
+    /// The Request-URI is our Path or a Contact that we have rewritten, and so stands for a registered phone.
+    pub(super) is_for_binding: bool,
     /// A value for another element follows the proxy's.
     has_next: bool,
 }
@@ -34,26 +37,40 @@ impl RouteSet {
         request: &Message,
     ) -> Result<(RouteSet, Option<RouteToken>), RouteFault> {
         let mut set = RouteSet::default();
-        if !request.has(HeaderName::Route) {
-            return Ok((set, None));
-        }
         let open = |text| directory.signer.open_route(text, request, flow.remote);
+        let has_route = request.has(HeaderName::Route);
         let mut token: Option<RouteToken> = None;
         let mut last_text = "";
         if request.request_uri_str().len() >= OWN_URI_MIN
-            && let Some(text) = request.request_uri().ok().and_then(|uri| token_in(&uri))
-            && let Some(opened) = open(text)
+            && let Ok(uri) = request.request_uri()
+            && let Some(text) = token_in(&uri)
         {
-            set.is_from_strict_router = true;
-            set.target(request).ok_or(RouteFault::Malformed)?;
-            token = Some(opened);
-            last_text = text;
+            let is_contact = contacts::is_rewritten(&uri);
+            token = open(text);
+            match &token {
+                // Some registrars put the Path into the Request-URI, and send no Route.
+                Some(opened) if opened.is_path() && (is_contact || !has_route) => {
+                    set.is_for_binding = true;
+                }
+                Some(_) if has_route => {
+                    set.is_from_strict_router = true;
+                    set.target(request).ok_or(RouteFault::Malformed)?;
+                }
+                None if is_contact && directory.names_us(&uri) => return Err(RouteFault::Forged),
+                Some(_) | None => token = None,
+            }
+            if token.is_some() {
+                last_text = text;
+            }
+        }
+        if !has_route {
+            return Ok((set, token));
         }
         for value in set.rest(request) {
             set.has_next = true;
             let uri = uri_of(value).ok_or(RouteFault::Malformed)?;
             // The first value has led the request here, so a name in it names the proxy.
-            let is_first = set.own == 0 && token.is_none();
+            let is_first = set.own == 0 && (token.is_none() || set.is_for_binding);
             let is_ours = || (is_first && uri.ip().is_none()) || directory.names_us(&uri);
             match token_in(&uri) {
                 // The second of two Record-Route values (RFC 5658).
@@ -97,6 +114,11 @@ impl RouteSet {
             return None;
         }
         uri_of(self.rest(request).next()?)
+    }
+
+    /// The URI of the next element: the next Route, or else the target (RFC 3261 §16.6, step 7).
+    pub(super) fn next_uri(self, request: &Message) -> Option<UriRef<'_>> {
+        self.next_route(request).or_else(|| self.target(request))
     }
 
     /// The Request-URI as its sender has meant it.

@@ -20,7 +20,7 @@ use siphasher::sip::SipHasher24;
 use smallvec::SmallVec;
 
 use crate::contract::ProxyKey;
-use crate::net::{ConnId, Listener, Target, Transport};
+use crate::net::{ConnId, Flow, Listener, Target, Transport};
 use crate::sip::{HeaderName, Message, Method, NameAddr, Out, Via, WriteValue, has_cookie};
 
 /// The parameter of our Via that holds its token.
@@ -74,6 +74,7 @@ enum Purpose {
     Host = 10,
     Repeat = 11,
     Party = 12,
+    Cancel = 13,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -210,6 +211,12 @@ pub(super) struct ViaToken {
 /// A token with its signature, ready to be written.
 pub(super) struct Sealed(Fields);
 
+impl Sealed {
+    pub(super) fn text(&self) -> String {
+        BASE64URL_NOPAD.encode(&self.0)
+    }
+}
+
 impl WriteValue for Sealed {
     fn write_value(&self, out: &mut Out<'_>) {
         let mut text = [0; BYTES_MAX / 3 * 4];
@@ -321,6 +328,15 @@ impl Signer {
         let uri = if has_cookie(branch) { "" } else { request.request_uri_str() };
         let texts = [branch, host, call_id(request), method.as_str(), uri];
         self.hash(Purpose::Request, &texts, &[a, b, c, d, e, f])
+    }
+
+    /// A secret number that an INVITE shares with its CANCEL by the same flow, whichever host their Vias name.
+    pub(super) fn cancel_print(&self, request: &Message, flow: &Flow) -> u64 {
+        let mut fields = Fields::new();
+        put_address(&mut fields, flow.remote);
+        fields.push(code_of(flow.transport));
+        fields.extend(request.cseq().map_or(0, |cseq| cseq.number).to_be_bytes());
+        self.hash(Purpose::Cancel, &[request.branch(), call_id(request)], &fields)
     }
 
     /// The unique part of the branch by which a request goes to one address of a trunk.
@@ -457,6 +473,11 @@ impl Signer {
         fields.extend_from_slice(&registrar.0);
         fields.extend(phone.own_port.into_iter().flat_map(u16::to_be_bytes));
         self.seal(Purpose::Path, &[], fields)
+    }
+
+    /// Whether we have written this token for a registration.
+    pub(super) fn is_path(&self, text: &str) -> bool {
+        Unsealed::read(text).is_some_and(|token| self.verifies(Purpose::Path, &[], &token))
     }
 
     /// `None` unless we have written this token: as a Path, or for the dialog of a request from `source`.

@@ -125,7 +125,7 @@ fn receive(
                 refuse(proxy, cx, &flow, &request, &why);
             }
         }
-        // The proxy sends no keepalives.
+        // The proxy sends no STUN requests.
         Received::Stun(_) => cx.env.stats.stray_stun += 1,
     }
 }

@@ -303,9 +303,10 @@ impl World {
                     let result = self.names[&*query.host].clone();
                     self.core.handle(self.now, Input::Resolved { id, result }, &mut self.anchor);
                 }
-                Output::Event(Event::Cdr(_)) | Output::Store { .. } => {
-                    panic!("a record of the proxy")
+                Output::Event(Event::Cdr(_)) if !self.config.interfaces[0].proxy_cdrs => {
+                    panic!("a CDR that no interface asks for")
                 }
+                Output::Store { .. } => panic!("a replicated record of the proxy"),
                 Output::Event(event) => self.events.push(event),
                 other => self.outputs.push(other),
             }

@@ -165,6 +165,8 @@ pub struct RouteQuery<'a> {
     /// The tenant whose call a trunk transfers, and whose users it therefore names.
     pub scope: Option<&'a str>,
     pub redirecting: Redirecting,
+    /// The request is for the proxy itself or has no SIP URI, so no route can relay it by that URI.
+    pub is_local: bool,
     /// Limits that the call has found full although this node's own calls do not fill them.
     pub full: &'a [FullLimit],
 }

@@ -11,6 +11,7 @@ use super::prefix::PrefixTable;
 use super::schedule::Schedule;
 use super::{Field, FromNames, Numbers, RedirectWith, RouteQuery, Trunk, translate_number};
 use crate::grounds::Barred;
+use crate::net::InterfaceId;
 use crate::sip::{Method, percent_decode};
 use crate::user_id::UserId;
 use crate::zone::Zone;
@@ -219,7 +220,8 @@ pub enum RouteTarget {
     Numbers,
     /// Refuses the call with this status.
     Reject(u16),
-    /// The request's own URI, in a 302. A request that cannot be redirected does not match.
+    /// The request's own URI, in a 302 or by [`ProxyOptions::relay`]. A request that cannot go there does
+    /// not match.
     OwnUri,
 }
 
@@ -234,11 +236,25 @@ pub struct ProxyOptions {
     pub parallel: bool,
     /// A REGISTER gets a Path (RFC 3327).
     pub path: bool,
+    /// The Contacts of a REGISTER are replaced by URIs of the proxy, for a registrar that ignores Path.
+    pub rewrite_contact: bool,
+    /// The seconds between the OPTIONS that keep the NAT of a registered phone open; 0 for none.
+    pub nat_ping_s: u16,
+    /// The request goes to the host in its Request-URI, by this interface. Needs [`RouteTarget::OwnUri`].
+    pub relay: Option<InterfaceId>,
 }
 
 impl Default for ProxyOptions {
     fn default() -> ProxyOptions {
-        ProxyOptions { stateless: false, record_route: true, parallel: false, path: false }
+        ProxyOptions {
+            stateless: false,
+            record_route: true,
+            parallel: false,
+            path: false,
+            rewrite_contact: false,
+            nat_ping_s: 0,
+            relay: None,
+        }
     }
 }
 

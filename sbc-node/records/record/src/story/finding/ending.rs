@@ -143,6 +143,7 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
         | EndCause::Redirected
         | EndCause::BotLost
         | EndCause::Callback
+        | EndCause::NoBye
         | EndCause::Later(_) => return None,
     })
 }

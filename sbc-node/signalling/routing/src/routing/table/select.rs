@@ -27,6 +27,15 @@ struct Lead<'a> {
     row: Option<(NumberPattern, Option<Number>)>,
 }
 
+/// Whether a route without a target may redirect or relay a request to its own URI.
+fn takes_own_uri(route: &Route, source: &Trunk, query: &RouteQuery<'_>) -> bool {
+    if route.config.proxy.relay.is_none() {
+        return query.redirecting != Redirecting::Never;
+    }
+    // A relay for the senders of an open trunk would be a relay for anybody.
+    source.config.mode == Mode::Proxy && !source.is_open() && !query.is_local
+}
+
 impl Table {
     pub(in crate::routing) fn route(
         &self,
@@ -50,6 +59,7 @@ impl Table {
             let mut plan = Plan::to_own_uri(numbers, redirect.unwrap_or_default(), emergency);
             plan.route = route.config.name.clone();
             plan.control = route.config.control.clone();
+            plan.proxy = route.config.proxy;
             return Ok(plan);
         };
         let is_call = query.is_call();
@@ -163,6 +173,11 @@ impl Table {
         })
     }
 
+    /// Whether any route of the proxy relays by the Request-URI.
+    pub fn has_relay(&self) -> bool {
+        self.routes.iter().any(|route| route.config.proxy.relay.is_some())
+    }
+
     /// Whether any route answers with 302.
     pub fn has_redirects(&self) -> bool {
         !self.redirecting.is_empty()
@@ -215,7 +230,7 @@ impl Table {
         let group = match (&route.target, &route.config.target) {
             (Target::Group(id), _) => Named::Group(self.groups.get(id.0)?),
             (Target::Reject(status), _) => return refusal(*status, RejectCause::Blocked, None),
-            (Target::OwnUri, _) if query.redirecting == Redirecting::Never => return None,
+            (Target::OwnUri, _) if !takes_own_uri(route, source, query) => return None,
             (Target::OwnUri, _) => {
                 numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
                 return Some(Ok(Lead { route, group: None, row }));
@@ -274,6 +289,9 @@ impl Table {
                 continue;
             }
             match self.try_route(route, source, query, numbers) {
+                None if route.config.proxy.relay.is_some() => {
+                    steps.push(format!("route {name}: this request cannot be relayed"));
+                }
                 None if matches!(route.target, Target::OwnUri) => {
                     steps.push(format!("route {name}: this call cannot be redirected"));
                 }

@@ -1,0 +1,243 @@
+//! The CDRs of calls through the proxy, for interfaces that ask for them.
+//!
+//! The CDR of a failed call is written with its final response. That of an answered call waits in a table of its
+//! shard until the BYE has been answered. The table is not replicated, and forwarding never depends on it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use rand::Rng;
+
+use super::cx::{Cx, Refusal};
+use crate::call_id::CallId;
+use crate::contract::{Billing, Cdr, CdrLeg, EndCause, EndedBy, Event, Output, Refused, Written};
+use crate::net::Flow;
+use crate::redact;
+use crate::routing::Trunk;
+use crate::sip::{HeaderName, Message, Method, reason_phrase};
+
+/// An answered call whose parties send no request for this long is taken to have ended without a BYE.
+const SILENCE_MAX: Duration = Duration::from_secs(12 * 3_600);
+/// The most CDRs of one dialog. A call that spirals through the proxy has one for each pass.
+const PASSES_MAX: usize = 4;
+
+struct AnsweredCall {
+    /// Their `ended_ms` is the last time at which the call was known to be up.
+    cdrs: Vec<Cdr>,
+    expires: Instant,
+}
+
+/// The answered calls, by the print of their dialog.
+#[derive(Default)]
+pub(super) struct AnsweredCalls {
+    calls: HashMap<u64, AnsweredCall>,
+    by_expiry: BTreeSet<(Instant, u64)>,
+}
+
+impl AnsweredCalls {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.by_expiry.first().map(|(at, _)| *at)
+    }
+
+    fn insert(&mut self, now: Instant, dialog: u64, cdrs: Vec<Cdr>) {
+        let expires = now + SILENCE_MAX;
+        self.calls.insert(dialog, AnsweredCall { cdrs, expires });
+        self.by_expiry.insert((expires, dialog));
+    }
+
+    fn remove(&mut self, dialog: u64) -> Vec<Cdr> {
+        let Some(call) = self.calls.remove(&dialog) else { return Vec::new() };
+        self.by_expiry.remove(&(call.expires, dialog));
+        call.cdrs
+    }
+
+    /// Removes the call that has been silent longest.
+    fn remove_oldest(&mut self) -> Vec<Cdr> {
+        let Some((_, dialog)) = self.by_expiry.pop_first() else { return Vec::new() };
+        self.remove(dialog)
+    }
+}
+
+/// Begins the CDR of a request, if it is a new call at an interface that asks for CDRs.
+pub(super) fn begin(
+    cx: &mut Cx<'_>,
+    flow: &Flow,
+    invite: &Message,
+    source: &Trunk,
+) -> Option<Box<Cdr>> {
+    let is_wanted = cx.directory.interface(flow.interface)?.proxy_cdrs;
+    if !is_wanted || invite.method() != Some(&Method::Invite) || invite.to_tag().is_some() {
+        return None;
+    }
+    let now_ms = cx.clock.unix_ms(cx.now);
+    let from = invite.from().ok()?;
+    Some(Box::new(Cdr {
+        call: CallId(cx.txn.ids().rng().next_u64()),
+        started_ms: now_ms,
+        ringing_ms: None,
+        answered_ms: None,
+        ended_ms: now_ms,
+        dialled: redact::uri(invite.request_uri_str()).into_owned(),
+        from: redact::uri(from.uri_str).into_owned(),
+        to: redact::uri(invite.to().ok()?.uri_str).into_owned(),
+        from_name: from.display_name().into_owned(),
+        a: CdrLeg {
+            trunk: source.name().clone(),
+            call_id: invite.call_id().unwrap_or("").to_owned(),
+            remote_tag: invite.from_tag().to_owned(),
+            peer: Some(flow.remote),
+            ..CdrLeg::default()
+        },
+        b: None,
+        attempts: Vec::new(),
+        status: 0,
+        reason: String::new(),
+        // It stays if no response and no BYE gives the call another end.
+        ended_by: EndedBy::Sbc(EndCause::NoBye),
+        end_reason: None,
+        codecs: Vec::new(),
+        media: Vec::new(),
+        recordings: Vec::new(),
+        replicated: false,
+        written: Written::Never,
+        billing: Billing { source: Some((flow.transport, flow.remote)), ..Billing::default() },
+        refused: None,
+        bot: None,
+    }))
+}
+
+/// Writes the CDR of a call that the proxy has refused before it tried a target.
+pub(super) fn refused(
+    cx: &mut Cx<'_>,
+    flow: &Flow,
+    invite: &Message,
+    source: &Trunk,
+    refusal: &Refusal,
+) {
+    let Some(mut cdr) = begin(cx, flow, invite, source) else { return };
+    cdr.refused = refusal.cause.map(|cause| Refused { cause, about: refusal.about.clone() });
+    failed(cx, flow, cdr, refusal.status, EndedBy::Sbc(EndCause::Refused));
+}
+
+/// Writes the CDR of a call whose caller on `flow` has got a failure.
+pub(super) fn failed(cx: &mut Cx<'_>, flow: &Flow, mut cdr: Box<Cdr>, status: u16, by: EndedBy) {
+    // The INVITE that answers a challenge is the call.
+    if matches!(status, 401 | 407) || !may_record_failure(cx, flow) {
+        return;
+    }
+    conclude(cx, &mut cdr, status);
+    cdr.ended_by = by;
+    write(cx, [*cdr]);
+}
+
+/// The failed calls of strangers may come in floods, which must not fill the disk.
+fn may_record_failure(cx: &Cx<'_>, flow: &Flow) -> bool {
+    if cx.routing.identify(flow).is_some_and(|trunk| !trunk.is_open()) {
+        return true;
+    }
+    let Some(guard) = &cx.directory.config.guard else { return false };
+    guard.is_users(cx.now, flow) || guard.records_refused(cx.now, flow.remote.ip())
+}
+
+/// Keeps the CDR of an answered call. If the BYE will go around the proxy, it is written at once.
+pub(super) fn answered(cx: &mut Cx<'_>, mut cdr: Box<Cdr>, response: &Message, awaits_bye: bool) {
+    conclude(cx, &mut cdr, response.status().unwrap_or(200));
+    cdr.answered_ms = Some(cdr.ended_ms);
+    let callee_tag = response.to_tag().unwrap_or("");
+    callee_tag.clone_into(&mut cdr.a.local_tag);
+    if let Some(leg) = &mut cdr.b {
+        callee_tag.clone_into(&mut leg.remote_tag);
+    }
+    cx.outbox.outputs.push_back(Output::Event(Event::Answered(cdr.clone())));
+    let dialog = dialog_of(cx, response);
+    let mut cdrs = cx.answered.remove(dialog);
+    cdrs.push(*cdr);
+    if !awaits_bye || cdrs.len() > PASSES_MAX {
+        write(cx, cdrs.pop());
+    }
+    if cdrs.is_empty() {
+        return;
+    }
+    if cx.answered.calls.len() >= cx.directory.config.calls.max_calls {
+        let oldest = cx.answered.remove_oldest();
+        write(cx, oldest);
+    }
+    cx.answered.insert(cx.now, dialog, cdrs);
+}
+
+/// Leg B of a call. Its dialog is that of leg A.
+pub(super) fn leg_b(cdr: &Cdr, trunk: Arc<str>, peer: SocketAddr) -> CdrLeg {
+    CdrLeg {
+        trunk,
+        call_id: cdr.a.call_id.clone(),
+        local_tag: cdr.a.remote_tag.clone(),
+        peer: Some(peer),
+        ..CdrLeg::default()
+    }
+}
+
+/// Takes note of the final response to a request in a dialog, which has arrived at `received`.
+pub(super) fn in_dialog(cx: &mut Cx<'_>, request: &Message, received: Instant, status: u16) {
+    if cx.answered.calls.is_empty() || request.to_tag().is_none() {
+        return;
+    }
+    let is_success = status / 100 == 2;
+    // A BYE ends its call if it is accepted, or the other party is gone (RFC 3261 §15.1.1). After another
+    // refusal the call goes on, so a party cannot shorten its CDR by a BYE that the other one rejects.
+    let is_end = request.method() == Some(&Method::Bye)
+        && (is_success || matches!(status, 408 | 430 | 481 | 504));
+    if !is_end && !is_success {
+        return;
+    }
+    let dialog = dialog_of(cx, request);
+    let mut cdrs = cx.answered.remove(dialog);
+    for cdr in &mut cdrs {
+        cdr.ended_ms = cdr.ended_ms.max(cx.clock.unix_ms(received));
+        if is_end {
+            let is_from_caller = request.from_tag() == cdr.a.remote_tag;
+            cdr.ended_by = if is_from_caller { EndedBy::Caller } else { EndedBy::Callee };
+            cdr.end_reason = request.header(HeaderName::Reason).map(str::to_owned);
+        }
+    }
+    if is_end {
+        write(cx, cdrs);
+    } else if !cdrs.is_empty() {
+        cx.answered.insert(cx.now, dialog, cdrs);
+    }
+}
+
+/// Writes the CDRs of the calls that have been silent too long.
+pub(super) fn expire(cx: &mut Cx<'_>) {
+    while cx.answered.deadline().is_some_and(|at| at <= cx.now) {
+        let cdrs = cx.answered.remove_oldest();
+        write(cx, cdrs);
+    }
+}
+
+/// Writes the CDRs of all answered calls, because the node stops.
+pub(super) fn write_all(cx: &mut Cx<'_>) {
+    while cx.answered.deadline().is_some() {
+        let cdrs = cx.answered.remove_oldest();
+        write(cx, cdrs);
+    }
+}
+
+fn conclude(cx: &Cx<'_>, cdr: &mut Cdr, status: u16) {
+    cdr.status = status;
+    reason_phrase(status).clone_into(&mut cdr.reason);
+    cdr.ended_ms = cx.clock.unix_ms(cx.now);
+}
+
+/// The same number for the messages of both parties.
+fn dialog_of(cx: &Cx<'_>, message: &Message) -> u64 {
+    let signer = &cx.directory.signer;
+    signer.dialog_print(message, signer.ladder(message))
+}
+
+fn write(cx: &mut Cx<'_>, cdrs: impl IntoIterator<Item = Cdr>) {
+    let events = cdrs.into_iter().map(|cdr| Output::Event(Event::Cdr(Box::new(cdr))));
+    cx.outbox.outputs.extend(events);
+}
