@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use sbc_core::contract::RegistrarConfig;
-use sbc_core::net::Mode;
+use sbc_core::net::{Interface, Mode};
 use sbc_core::registrar::{KnownUsers, is_public_number};
 use sbc_core::routing::{
     Field, GroupConfig, Hop, Peer, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
@@ -245,6 +245,13 @@ impl Sender {
     }
 }
 
+/// Whether a host is an advertised address, an advertised name or an alias of an interface.
+fn has_name(interface: &Interface, host: &str) -> bool {
+    let advertised = interface.listeners.iter().map(|listener| &listener.advertise_host);
+    let mut names = advertised.chain(interface.aliases.iter().map(|(alias, _)| alias));
+    names.any(|name| name.to_string().eq_ignore_ascii_case(host))
+}
+
 async fn explain(
     context: Arc<Context>,
     request: pb::ExplainRouteRequest,
@@ -283,6 +290,7 @@ async fn explain(
         tenant: own_tenant,
         scope: tenant.as_deref(),
         leaves_tenant: is_served && own_tenant.is_some_and(|own| !own.eq_ignore_ascii_case(host)),
+        is_local: running.config.interfaces.iter().any(|interface| has_name(interface, host)),
         to_user: called,
         foreign: Field::ALL,
         unix_s: if request.at_s == 0 { unix_ms() / 1_000 } else { request.at_s },

@@ -238,7 +238,7 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
     }
     if reply.status == 302 {
         println!("redirected: {} {}", reply.status, reply.reason);
-    } else if reply.targets.is_empty() {
+    } else if reply.targets.is_empty() && reply.status != 0 {
         println!("refused: {} {}", reply.status, reply.reason);
     }
     for (place, target) in (1..).zip(&reply.targets) {

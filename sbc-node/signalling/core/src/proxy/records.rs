@@ -217,10 +217,14 @@ pub(super) fn expire(cx: &mut Cx<'_>) {
     }
 }
 
-/// Writes the CDRs of all answered calls, because the node stops.
+/// Writes the CDRs of all answered calls, because the node stops. They end now, as after a crash.
 pub(super) fn write_all(cx: &mut Cx<'_>) {
+    let now_ms = cx.clock.unix_ms(cx.now);
     while cx.answered.deadline().is_some() {
-        let cdrs = cx.answered.remove_oldest();
+        let mut cdrs = cx.answered.remove_oldest();
+        for cdr in &mut cdrs {
+            cdr.ended_ms = now_ms;
+        }
         write(cx, cdrs);
     }
 }

@@ -106,8 +106,10 @@ fn a_full_table_a_stop_and_a_route_without_record_route_lose_no_record() {
     w.call(CARRIER, &invite().numbered(1));
     w.call(CARRIER, &invite().numbered(2));
     assert_eq!(only_cdr(&mut w).a.call_id, "call-1");
+    w.wait_ms(5_000);
     w.input(Input::Command(Command::HangupAll)).is("");
-    assert_eq!(only_cdr(&mut w).a.call_id, "call-2");
+    let stopped = only_cdr(&mut w);
+    assert_eq!((&*stopped.a.call_id, stopped.duration_ms()), ("call-2", 5_000));
     w.reload(|setup| setup.options().record_route = false);
     w.call(CARRIER, &invite().numbered(3));
     assert_eq!(only_cdr(&mut w).ended_by, NO_BYE);

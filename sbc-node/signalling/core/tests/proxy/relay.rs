@@ -2,7 +2,7 @@
 
 use sbc_core::fixtures;
 use sbc_core::net::{Host, InterfaceId, Target, Transport};
-use sbc_core::routing::{RouteMatch, RouteTarget};
+use sbc_core::routing::{RouteMatch, RouteQuery, RouteTarget};
 
 use crate::text::Text;
 use crate::world::{APP1, CARRIER, OTHER, PHONE, World, udp};
@@ -51,6 +51,18 @@ fn a_relay_follows_the_next_route_and_cancels_after_a_takeover() {
     w.take_over();
     let cancel = w.send(APP1, &text.cancel()).one("200>app1 CANCEL>198.51.100.83");
     assert_eq!(cancel.branch(), sent.branch());
+}
+
+#[test]
+fn the_explanation_of_a_relayed_call_names_no_redirection() {
+    let w = world();
+    let table = &w.config.routing;
+    let source = table.trunk_by_name("app1").expect("a trunk");
+    for (ruri_host, route) in [("far.example", "relay"), ("", "out")] {
+        let query = RouteQuery { ruri_user: "bob", ruri_host, ..RouteQuery::default() };
+        let explanation = table.explain(w.now, source, &query);
+        assert_eq!((explanation.route.as_deref(), explanation.is_redirected), (Some(route), false));
+    }
 }
 
 #[test]

@@ -45,7 +45,8 @@ impl Table {
         } else {
             Redirecting::Never
         };
-        let query = &RouteQuery { redirecting, ..*query };
+        let is_local = query.is_local || query.ruri_host.is_empty();
+        let query = &RouteQuery { redirecting, is_local, ..*query };
         if is_emergency {
             explanation.steps.push("this is an emergency call: no limit refuses it".to_owned());
         } else if is_call && let Err(reject) = self.screen_caller(source, query.from_user) {
@@ -84,7 +85,7 @@ impl Table {
                 if source.config.mode == Mode::Proxy {
                     explanation.steps.push(describe_proxy(plan.proxy, query));
                 }
-                explanation.is_redirected = plan.redirect.is_some();
+                explanation.is_redirected = plan.redirect.is_some() && plan.proxy.relay.is_none();
                 explanation.route = Some(plan.route);
                 explanation.targets = plan.targets.into_iter().collect();
             }
@@ -113,7 +114,9 @@ fn describe_hash(strategy: Strategy, query: &RouteQuery<'_>, numbers: &Numbers) 
 
 /// A sentence about the way in which a proxy forwards a request.
 fn describe_proxy(options: ProxyOptions, query: &RouteQuery<'_>) -> String {
-    let targets = if options.stateless {
+    let targets = if options.relay.is_some() {
+        "to the host in its Request-URI"
+    } else if options.stateless {
         "without a transaction, to the first target only"
     } else if options.parallel {
         "to all targets at once"
@@ -121,6 +124,7 @@ fn describe_proxy(options: ProxyOptions, query: &RouteQuery<'_>) -> String {
         "to one target after the other"
     };
     let header = match query.method {
+        Some(Method::Register) if options.rewrite_contact => "with rewritten Contacts",
         Some(Method::Register) if options.path => "with Path",
         Some(Method::Register) => "without Path",
         _ if options.record_route => "and stays in the path of its dialog",
