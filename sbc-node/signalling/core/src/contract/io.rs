@@ -349,7 +349,7 @@ pub enum Command {
     MissedTime(MissedTime),
     /// BYE (or CANCEL and 503) on both legs of one call.
     Hangup(CallId),
-    /// [`Command::Hangup`] for every call: the end of a drain.
+    /// [`Command::Hangup`] for every call: the end of a drain. The proxy only writes the CDRs of its calls.
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.
     Forget(CallId),
@@ -360,7 +360,7 @@ pub enum Command {
     /// This node is taking over addresses and calls of another node. For a while an INVITE may
     /// belong to a call that is in the replicated state but not yet adopted here.
     TakeOver,
-    /// While set, new calls and probes are answered 503; established calls go on.
+    /// While set, new ordinary calls and probes are answered 503; established calls go on.
     Drain(bool),
     /// Emit [`Event::Trace`] for each message of this call, or of every call if `None`.
     Trace { call: Option<CallId>, on: bool },

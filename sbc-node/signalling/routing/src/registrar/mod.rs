@@ -200,7 +200,9 @@ impl Registrar {
         let table = &self.bindings;
         let policy = &*self.policy;
         let repeat = || again() || register::is_repeat(table, policy, now, flow, message);
-        self.access(flow, message, Moment { now, now_s, salt }, repeat)
+        let access = self.access(flow, message, Moment { now, now_s, salt }, repeat, false)?;
+        self.check_cell(&access, message)?;
+        Ok(access)
     }
 
     /// The second half of [`Registrar::register`]: carries out the request of an authenticated
@@ -233,7 +235,8 @@ impl Registrar {
 
     /// Authenticates the sender of a request outside dialogs, for every method except REGISTER.
     /// From must be an address of the authenticated user (403) or anonymous, unless the user may call in
-    /// the name of others, or `foreign` lets all users do so.
+    /// the name of others, or `foreign` lets all users do so. An emergency call may also come from
+    /// a locked user, or from a user of another cell.
     ///
     /// # Errors
     /// The answer to send.
@@ -244,8 +247,17 @@ impl Registrar {
         now: Instant,
         (now_s, salt): (u64, u64),
         foreign: bool,
+        is_emergency: bool,
     ) -> Result<Access, RegistrarReply> {
-        let access = self.access(flow, message, Moment { now, now_s, salt }, || false)?;
+        let at = Moment { now, now_s, salt };
+        let access = self.access(flow, message, at, || false, is_emergency)?;
+        // The front sends an emergency call to another cell if the user's own is down.
+        if let Err(refusal) = self.check_cell(&access, message)
+            && !self.is_sent_by_domain(flow, &access, message)
+            && !is_emergency
+        {
+            return Err(refusal);
+        }
         if access != Access::Anyone {
             let from = message.from().ok().and_then(|f| f.uri().ok());
             let aor = from.and_then(|from| self.policy.domain_aliases.aor_of(&from));
@@ -310,12 +322,28 @@ impl Registrar {
         message: &Message,
         at: Moment,
         repeat: impl Fn() -> bool,
+        passes_lock: bool,
     ) -> Result<Access, RegistrarReply> {
-        let access = match &self.guard {
-            Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat)?,
-            None => Access::Anyone,
-        };
-        // The limits, settings and phones of a user are in its cell alone.
+        match &self.guard {
+            Some(guard) => {
+                guard.check(message, flow, self.remote.as_ref(), at, repeat, passes_lock)
+            }
+            None => Ok(Access::Anyone),
+        }
+    }
+
+    /// Whether the front has chosen this cell by the user's own domain, which it finds in From. The front's
+    /// version of the configuration then has the tenant here: it is moving to another cell.
+    fn is_sent_by_domain(&self, flow: &Flow, access: &Access, message: &Message) -> bool {
+        let Some(from) = message.from().ok().and_then(|from| from.uri().ok()) else { return false };
+        let named = self.policy.domain_aliases.domain(from.host());
+        let is_own =
+            access.domain(&self.users).is_none_or(|domain| domain.eq_ignore_ascii_case(named));
+        flow.transport.is_fronted() && is_own
+    }
+
+    /// Refuses a user of another cell of the fleet. The limits, settings and phones of a user are in its cell alone.
+    fn check_cell(&self, access: &Access, message: &Message) -> Result<(), RegistrarReply> {
         if !self.policy.of_other_cells.is_empty() {
             let named =
                 self.policy.domain_aliases.resolve(remote::aor(message).unwrap_or_default());
@@ -324,7 +352,7 @@ impl Registrar {
                 return Err(RegistrarReply::new(403, "Name Your Domain"));
             }
         }
-        Ok(access)
+        Ok(())
     }
 
     /// The address of record and device that a request calls. `user` is the user part after number

@@ -1,5 +1,6 @@
-//! Subscriptions to a shared line, on the shard of its user. One for `line-seize` begins only when the cluster has
-//! given the phone its key.
+//! Subscriptions to a shared line, on the shard of its user. One for `line-seize` waits until the cluster has
+//! given the phone its key. If the cluster cannot decide, it begins without a key: the phone needs it for a dial
+//! tone, and may be about to dial an emergency number.
 
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::message::wire;
@@ -26,6 +27,7 @@ pub(crate) fn serve(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: Box<Ask>) {
         Ok(None) => super::answer(cx, &ask),
         Ok(Some(question)) => match cx.ask(Question::Line(question), Waiter::Seizure(asker, ask)) {
             Ok(()) => return,
+            Err(Waiter::Seizure(_, ask)) => return decided(cx, asker, &ask, LineReply::Undecided),
             Err(_) => not_granted(),
         },
         Err(refusal) => refusal,
@@ -72,10 +74,14 @@ fn holder(cx: &Cx<'_>, subscribe: &Message) -> Option<Holder> {
 
 /// Takes the switchboard's reply to a seizure.
 pub(crate) fn decided(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: &Ask, decision: LineReply) {
-    if decision != LineReply::Granted {
+    if decision == LineReply::Busy {
         return reply(cx, asker, not_granted());
     }
     let mut answer = super::answer(cx, ask);
+    // Only a key that the phone holds is named, and only such a key has to be freed.
+    if decision == LineReply::Undecided {
+        return reply(cx, asker, answer);
+    }
     if answer.status == 200 {
         let entry = index_in(&ask.message).map(|index| call_info(&ask.aor, index));
         answer.headers.extend(entry.map(|entry| (HeaderName::CallInfo, entry)));

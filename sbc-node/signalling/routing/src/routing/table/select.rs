@@ -15,7 +15,8 @@ use crate::routing::{
     Fallback, Field, Number, NumberPattern, Numbers, Plan, RedirectWith, Redirecting, Reject,
     RejectCause, RouteQuery, RouteTarget, Strategy, Trunk, TrunkId, translate_number,
 };
-use crate::sip::{Method, bare_user, reason_phrase};
+use crate::servers::Precedence;
+use crate::sip::{bare_user, reason_phrase};
 
 /// The place to which a route sends a request.
 struct Lead<'a> {
@@ -24,6 +25,15 @@ struct Lead<'a> {
     group: Option<Named<'a>>,
     /// The row of the table of numbers that has chosen the group, and its fallback.
     row: Option<(NumberPattern, Option<Number>)>,
+}
+
+/// Whether a route without a target may redirect or relay a request to its own URI.
+fn takes_own_uri(route: &Route, source: &Trunk, query: &RouteQuery<'_>) -> bool {
+    if route.config.proxy.relay.is_none() {
+        return query.redirecting != Redirecting::Never;
+    }
+    // A relay for the senders of an open trunk would be a relay for anybody.
+    source.config.mode == Mode::Proxy && !source.is_open() && !query.is_local
 }
 
 impl Table {
@@ -49,9 +59,10 @@ impl Table {
             let mut plan = Plan::to_own_uri(numbers, redirect.unwrap_or_default(), emergency);
             plan.route = route.config.name.clone();
             plan.control = route.config.control.clone();
+            plan.proxy = route.config.proxy;
             return Ok(plan);
         };
-        let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+        let is_call = query.is_call();
         let mode = source.config.mode;
         let mut fallback = match row {
             // A fallback is a new call, which a proxy cannot make.
@@ -63,11 +74,12 @@ impl Table {
         let is_signed = redirect.is_some_and(RedirectWith::signs);
         // Each copy of a stateless request must find the same target, so a limit refuses it and never diverts it.
         let passes_limits = emergency || route.config.proxy.stateless;
-        let seeker = Seeker { query, mode, emergency: passes_limits, is_signed };
+        let precedence = Precedence::of(is_call, emergency);
+        let seeker = Seeker { query, mode, passes_limits, precedence, is_signed };
         let mut targets = if query.follows_invite && !route.config.proxy.stateless {
             self.all_hops(now, &group, seeker, &numbers, rng)
         } else {
-            self.hops(now, &group, seeker, numbers, rng)
+            self.hops(now, &group, seeker, numbers, rng).into_order()
         };
         if matches!(mode, Mode::Proxy) {
             // The answer to a challenge must reach the server that has the nonce. On a stateless route, so must
@@ -161,13 +173,18 @@ impl Table {
         })
     }
 
+    /// Whether any route of the proxy relays by the Request-URI.
+    pub fn has_relay(&self) -> bool {
+        self.routes.iter().any(|route| route.config.proxy.relay.is_some())
+    }
+
     /// Whether any route answers with 302.
     pub fn has_redirects(&self) -> bool {
         !self.redirecting.is_empty()
     }
 
     /// Whether the called number is an emergency number, as dialled or after `translate-in`.
-    fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
+    pub(super) fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
         self.is_emergency(query.ruri_user) || self.is_emergency(&numbers.ruri)
     }
 
@@ -213,7 +230,7 @@ impl Table {
         let group = match (&route.target, &route.config.target) {
             (Target::Group(id), _) => Named::Group(self.groups.get(id.0)?),
             (Target::Reject(status), _) => return refusal(*status, RejectCause::Blocked, None),
-            (Target::OwnUri, _) if query.redirecting == Redirecting::Never => return None,
+            (Target::OwnUri, _) if !takes_own_uri(route, source, query) => return None,
             (Target::OwnUri, _) => {
                 numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
                 return Some(Ok(Lead { route, group: None, row }));
@@ -272,6 +289,9 @@ impl Table {
                 continue;
             }
             match self.try_route(route, source, query, numbers) {
+                None if route.config.proxy.relay.is_some() => {
+                    steps.push(format!("route {name}: this request cannot be relayed"));
+                }
                 None if matches!(route.target, Target::OwnUri) => {
                     steps.push(format!("route {name}: this call cannot be redirected"));
                 }
