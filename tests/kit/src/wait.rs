@@ -7,6 +7,11 @@ use std::time::{Duration, Instant};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
+use crate::guest::is_guest;
+
+/// An emulated machine gets this multiple of each time limit.
+const EMULATION_FACTOR: u32 = 10;
+
 /// The time limit of a test that names none.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -18,6 +23,7 @@ thread_local! {
 /// Polls `condition` until it returns a value; panics with `what` after `limit`.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
+    let limit = if is_guest() { limit * EMULATION_FACTOR } else { limit };
     let start = Instant::now();
     loop {
         let began = Instant::now();
