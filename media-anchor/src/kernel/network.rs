@@ -83,7 +83,7 @@ pub(crate) trait Network: Send {
     /// The next hop of a datagram. The answer may come from a cache.
     fn next_hop(&mut self, route: Route) -> Result<NextHop, Reason>;
 
-    /// Empties that cache.
+    /// Empties that cache, and the one of the settings of devices.
     fn forget_routes(&mut self);
 
     /// The device that holds a local address, with its MTU.
@@ -94,6 +94,9 @@ pub(crate) trait Network: Send {
 
     /// A device by name, with its MTU.
     fn named(&self, name: &str) -> Option<(Device, u32)>;
+
+    /// Whether a device drops IPv4 packets whose sender is behind another device (`rp_filter = 1`).
+    fn has_strict_reverse_path(&mut self, device: &Device) -> bool;
 
     /// Whether IPsec must see the packets of a flow.
     fn has_policy(&self, flow: &Flow) -> bool;
@@ -124,6 +127,8 @@ pub(crate) struct Stack {
     wires: Vec<String>,
     addrs: HashMap<IpAddr, u32>,
     hops: HashMap<Route, Result<NextHop, Reason>>,
+    /// The answers of [`Network::has_strict_reverse_path`], by device.
+    strict: HashMap<u32, bool>,
     /// The devices to which a lookup has led.
     used: HashSet<u32>,
     policies: Option<Policies>,
@@ -171,6 +176,7 @@ impl Stack {
             wires: wires.to_vec(),
             addrs: HashMap::new(),
             hops: HashMap::new(),
+            strict: HashMap::new(),
             used: HashSet::new(),
             policies: None,
         };
@@ -286,6 +292,18 @@ impl Network for Stack {
 
     fn forget_routes(&mut self) {
         self.hops.clear();
+        self.strict.clear();
+    }
+
+    fn has_strict_reverse_path(&mut self, device: &Device) -> bool {
+        *self.strict.entry(device.index).or_insert_with(|| {
+            // The higher of both values applies: 0 is off, 1 strict and 2 loose.
+            let modes = ["all", &device.name].map(|name| {
+                let mode = std::fs::read(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"));
+                mode.ok().and_then(|mode| mode.first().copied())
+            });
+            modes[0].max(modes[1]) == Some(b'1')
+        })
     }
 
     fn device_of(&self, local: IpAddr) -> Option<(Device, u32)> {

@@ -57,11 +57,13 @@ pub enum Reason {
     Mark,
     #[error("this host translates its addresses")]
     Nat,
+    #[error("its packets may fail the check of the reverse path")]
+    ReversePath,
 }
 
 impl Reason {
     /// All reasons, in the order of the counters.
-    pub const ALL: [Reason; 17] = [
+    pub const ALL: [Reason; 18] = [
         Reason::Family,
         Reason::Address,
         Reason::NoRoute,
@@ -79,6 +81,7 @@ impl Reason {
         Reason::Firewall,
         Reason::Mark,
         Reason::Nat,
+        Reason::ReversePath,
     ];
 
     /// The label in metrics.
@@ -101,6 +104,7 @@ impl Reason {
             Reason::Firewall => "firewall",
             Reason::Mark => "mark",
             Reason::Nat => "nat",
+            Reason::ReversePath => "reverse_path",
         }
     }
 
@@ -118,6 +122,7 @@ impl Reason {
             | Reason::GatewayFamily
             | Reason::DeviceDown
             | Reason::DeviceKind
+            | Reason::ReversePath
             | Reason::Ipsec => UserspaceReason::NoRoute,
             Reason::Mtu => UserspaceReason::Mtu,
             Reason::Firewall | Reason::Mark => UserspaceReason::Firewall,

@@ -184,6 +184,11 @@ impl Relay {
             }
             ingress => ingress,
         };
+        if let Some((device, _)) = &ingress
+            && self.may_fail_reverse_path(flow, device)
+        {
+            return Err(Reason::ReversePath);
+        }
         let ingress_mtu = ingress.as_ref().map(|(_, mtu)| *mtu);
         let limit = if self.backend.checks_length() { None } else { ingress_mtu };
         let element = plan::element(flow, hop, limit)?;

@@ -98,6 +98,13 @@ impl Relay {
         [ingress, self.network.device(element.action.oif).map(|(device, _)| device)]
     }
 
+    /// Whether the stack would drop the packets of a flow if they arrived at `ingress` (RFC 3704 §2.2).
+    pub(super) fn may_fail_reverse_path(&mut self, flow: &Flow, ingress: &Device) -> bool {
+        flow.arrives.src.ip().to_canonical().is_ipv4()
+            && self.network.has_strict_reverse_path(ingress)
+            && self.device_to_sender(flow).is_some_and(|(device, _)| device.index != ingress.index)
+    }
+
     /// The device that leads back to the sender of a flow, with its MTU.
     pub(super) fn device_to_sender(&mut self, flow: &Flow) -> Option<(Device, u32)> {
         let hop = self.network.next_hop(Route::new(flow.arrives.dst, flow.arrives.src, flow.dscp));

@@ -150,6 +150,10 @@ impl Backend for Fake {
 impl Network for Fake {
     fn forget_routes(&mut self) {}
 
+    fn has_strict_reverse_path(&mut self, _device: &Device) -> bool {
+        false
+    }
+
     fn next_hop(&mut self, Route { dst, .. }: Route) -> Result<NextHop, Reason> {
         let direct = Ok(NextHop { oif: 7, via: dst, mtu: 1500 });
         self.world().hops.get(&dst).copied().unwrap_or(direct)

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Ports without sockets of their own cost a call no system calls and no memory, and one call
-//! receives the datagrams of many ports. The program needs CAP_BPF and CAP_NET_ADMIN. CAP_NET_RAW
+//! receives the datagrams of many ports. The program needs CAP_BPF and CAP_NET_ADMIN, and on older
+//! kernels CAP_PERFMON. CAP_NET_RAW
 //! is needed to send from ports that no socket is bound to. This module does not know sessions.
 
 mod sockets;

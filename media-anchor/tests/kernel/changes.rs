@@ -425,7 +425,8 @@ fn without_any_capability_the_reason_is_reported() {
         assert_eq!(status.way, "off");
         assert_eq!(
             status.reason,
-            "ebpf: not permitted (CAP_BPF and CAP_NET_ADMIN); nftables: not permitted \
+            "ebpf: not permitted (it needs CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN); \
+             nftables: not permitted \
              (CAP_NET_ADMIN is missing or was taken away)"
         );
         let off = media_anchor::kernel::open(&KernelConfig {

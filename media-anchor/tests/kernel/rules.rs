@@ -193,6 +193,7 @@ fn a_rule_for_a_device_counts_also_if_the_route_to_the_sender_leads_through_anot
         return;
     }
     let net = Net::new();
+    net.sbc.sysctl("ipv4/conf/all/rp_filter", "2");
     net.sbc.ip("route add 10.1.0.2/32 via 10.2.0.2");
     let chain = "chain c { type filter hook input priority 0; iifname sa udp dport 40001 drop; }";
     net.sbc.cmd("nft", &[&format!("table inet t {{ {chain}; }}")]);
@@ -227,5 +228,36 @@ fn a_standby_flow_that_the_host_would_translate_leaves_the_kernel_after_its_take
             .iter()
             .find(|it| matches!(it, FlowOutcome::Evicted(_, UserspaceReason::Nat, _)))
             .map(drop)
+    });
+}
+
+#[test]
+fn a_running_flow_is_spared_by_a_rule_for_new_connections_but_not_by_a_strict_reverse_path() {
+    if !available("a_running_flow_is_spared") {
+        return;
+    }
+    let net = Net::new();
+    net.sbc.run(|| {
+        let Some((mut offload, _)) = opened(KernelMode::Nftables, "rules") else { return };
+        let (spared, banned) = (Call::v4(&net, 1), Call::v4(&net, 2));
+        spared.install(offload.as_mut());
+        banned.install(offload.as_mut());
+        let mut evicted = || {
+            let mut outcomes = Vec::new();
+            sbc_kit::until("the review", sbc_kit::PATIENCE, || {
+                offload.poll(&mut outcomes);
+                !outcomes.is_empty()
+            });
+            outcomes.iter().map(FlowOutcome::id).collect::<Vec<_>>()
+        };
+        let rules = "udp sport 5002 drop; ct state established accept; udp sport 5001 drop";
+        let chain = format!("chain c {{ type filter hook input priority 0; {rules}; }}");
+        net.sbc.cmd("nft", &[&format!("table inet t {{ {chain}; }}")]);
+        assert_eq!(evicted(), [banned.flows()[0].id]);
+        assert_eq!(spared.a_to_b(b"goes on").0, b"goes on");
+
+        net.sbc.sysctl("ipv4/conf/all/rp_filter", "1");
+        net.sbc.ip("route add 10.1.0.2/32 via 10.2.0.2");
+        assert_eq!(evicted(), [spared.flows()[0].id]);
     });
 }

@@ -18,7 +18,7 @@ const CAP_PERFMON: u32 = 38;
 pub(crate) enum LoadError {
     #[error("its object lacks a program or a map")]
     Incomplete,
-    #[error("not permitted (CAP_BPF and CAP_NET_ADMIN)")]
+    #[error("not permitted (it needs CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN)")]
     Permission,
     #[error("the kernel's verifier rejects it without CAP_PERFMON")]
     NoPerfmon,

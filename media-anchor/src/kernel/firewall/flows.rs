@@ -13,7 +13,7 @@ use super::super::plan::Reason;
 use super::conntrack::Conntrack;
 use super::packet::Packet;
 use super::ruleset::{Ruleset, Unseen};
-use super::trace::Effects;
+use super::trace::{Age, Effects};
 use super::watch::Watch;
 use crate::offload::{Firewall, Flow};
 
@@ -33,8 +33,10 @@ pub(crate) struct FlowCheck {
     conntrack: Option<Conntrack>,
     /// The number of rules evaluated since the last poll.
     cost: usize,
-    /// The last reason for which the rules have kept a flow in userspace, and its time.
-    obstacle: Option<(String, Instant)>,
+    /// The last reason for which the present rules have kept a flow in userspace.
+    obstacle: Option<String>,
+    /// The last time at which any rules have done so.
+    refused_at: Option<Instant>,
 }
 
 /// A flow, with the devices by which it arrives and leaves. `None` stands for any device.
@@ -49,8 +51,15 @@ impl FlowCheck {
     pub(crate) fn start() -> io::Result<FlowCheck> {
         let watch = Watch::start()?;
         let ruleset = Arc::default();
-        let mut check =
-            FlowCheck { watch, ruleset, generation: 0, conntrack: None, cost: 0, obstacle: None };
+        let mut check = FlowCheck {
+            watch,
+            ruleset,
+            generation: 0,
+            conntrack: None,
+            cost: 0,
+            obstacle: None,
+            refused_at: None,
+        };
         check.poll();
         Ok(check)
     }
@@ -62,7 +71,9 @@ impl FlowCheck {
     /// Takes over the last reading of the rules.
     pub(crate) fn poll(&mut self) {
         self.cost = 0;
-        self.obstacle.take_if(|(_, at)| at.elapsed() > SHOWN_FOR);
+        if self.refused_at.take_if(|at| at.elapsed() > SHOWN_FOR).is_some() {
+            self.obstacle = None;
+        }
         let ruleset = self.watch.rules.ruleset();
         if Arc::ptr_eq(&ruleset, &self.ruleset) {
             return;
@@ -74,6 +85,7 @@ impl FlowCheck {
         }
         self.ruleset = ruleset;
         self.generation += 1;
+        self.obstacle = None;
     }
 
     /// Has the rules read each second, for the next few seconds.
@@ -87,7 +99,7 @@ impl FlowCheck {
     }
 
     pub(crate) fn obstacle(&self) -> Option<&str> {
-        self.obstacle.as_ref().map(|(obstacle, _)| obstacle.as_str())
+        self.obstacle.as_deref()
     }
 
     /// Whether the time for new flows is used up until the next poll.
@@ -99,7 +111,7 @@ impl FlowCheck {
     /// begin, and the rules say whether it will be translated. A standby flow never has an entry, so that
     /// is decided when its call comes here.
     pub(crate) fn check_new(&mut self, routed: &RoutedFlow<'_>) -> Result<(), Reason> {
-        let translates = self.check_rules(routed)?;
+        let translates = self.check_rules(routed, Age::New)?;
         if routed.flow.id.is_standby() {
             return Ok(());
         }
@@ -112,7 +124,7 @@ impl FlowCheck {
 
     /// Checks a flow in the kernel. As in the stack, a new rule for NAT does not apply to it.
     pub(crate) fn check_running(&mut self, routed: &RoutedFlow<'_>) -> Result<(), Reason> {
-        self.check_rules(routed)?;
+        self.check_rules(routed, Age::Running)?;
         self.check_connections(routed.flow).map(drop)
     }
 
@@ -131,16 +143,17 @@ impl FlowCheck {
     }
 
     /// Returns the chain that may translate the first outbound packet.
-    fn check_rules(&mut self, routed: &RoutedFlow<'_>) -> Result<Option<usize>, Reason> {
+    fn check_rules(&mut self, routed: &RoutedFlow<'_>, age: Age) -> Result<Option<usize>, Reason> {
         if self.ruleset.lacks_nftables {
             self.report("the rules of nftables cannot be read".to_owned());
             return Err(Reason::Firewall);
         }
         let Flow { arrives, leaves, dscp, .. } = *routed.flow;
         let inbound = packet(false, arrives.dst, arrives.src, routed.ingress);
-        self.check_effects(&self.ruleset.trace(&inbound))?;
+        self.check_effects(&self.ruleset.trace(&inbound, age))?;
         let outbound = packet(true, leaves.src, leaves.dst, routed.egress);
-        let effects = self.ruleset.trace(&Packet { dscp: Some(dscp.unwrap_or(0)), ..outbound });
+        let effects =
+            self.ruleset.trace(&Packet { dscp: Some(dscp.unwrap_or(0)), ..outbound }, age);
         self.check_effects(&effects)?;
         Ok(effects.translates)
     }
@@ -167,10 +180,10 @@ impl FlowCheck {
 
     /// Logs only the first obstacle after a time without any, because each call may meet one.
     fn report(&mut self, obstacle: String) {
-        if self.obstacle.is_none() {
+        if self.refused_at.replace(Instant::now()).is_none() {
             tracing::info!(reason = obstacle, "the kernel relay leaves streams to userspace");
         }
-        self.obstacle = Some((obstacle, Instant::now()));
+        self.obstacle = Some(obstacle);
     }
 }
 

@@ -7,6 +7,7 @@ use super::nftables::elements;
 use super::packet::Packet;
 use super::ruleset::{BaseChain, Chain, Family, Hook, Ruleset};
 use super::set::{Keys, Set};
+use super::trace::Age;
 
 /// Reads `data` as a rule of nftables, as the elements of its sets, and as a table of iptables-legacy.
 ///
@@ -46,7 +47,7 @@ pub fn fuzz_rules(data: &[u8]) {
             device: None,
             dscp: None,
         };
-        let effects = ruleset.trace(&packet);
+        let effects = ruleset.trace(&packet, Age::New);
         let chains =
             [effects.drops, effects.inspects, effects.marks, effects.rewrites, effects.translates];
         assert!(chains.into_iter().flatten().all(|chain| chain < ruleset.chains.len()));

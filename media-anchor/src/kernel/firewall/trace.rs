@@ -14,6 +14,16 @@ const DEPTH_MAX: usize = 64;
 /// Connection tracking has this priority. A later `notrack` has no effect.
 const CONNTRACK_PRIORITY: i32 = -200;
 
+/// Decides the connection states in which a packet is traced.
+#[derive(Clone, Copy)]
+pub(super) enum Age {
+    /// The rules must also accept the first packet of a connection. The kernel relay lets the entries
+    /// of connection tracking expire, so a flow that only such an entry admits must stay in the stack.
+    New,
+    /// As in the stack, a rule behind one that accepts established connections does not reach the flow.
+    Running,
+}
+
 /// The first chain with each kind of effect, by its index in [`Ruleset::chains`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Effects {
@@ -58,13 +68,14 @@ struct Trace<'t> {
 }
 
 impl Ruleset {
-    /// The effects on a packet that begins a connection, and on one that continues it.
-    ///
-    /// Both count, because the kernel relay does not refresh the entries of connection tracking. A flow
-    /// that only such an entry admits must stay in the stack.
-    pub(super) fn trace(&self, packet: &Packet<'_>) -> Effects {
+    /// The effects on a packet in each state that its connection may have.
+    pub(super) fn trace(&self, packet: &Packet<'_>, age: Age) -> Effects {
+        let states: &[Byte] = match age {
+            Age::New => &[Metadata::NEW, Metadata::ESTABLISHED],
+            Age::Running => &[Metadata::ESTABLISHED],
+        };
         let mut effects = Effects::default();
-        for connection in [Metadata::NEW, Metadata::ESTABLISHED] {
+        for &connection in states {
             let mut rules_left = RULES_MAX;
             let mut metadata = Metadata { mark: [Byte::ZERO; 4], connection };
             for base in &self.base_chains {

@@ -19,6 +19,7 @@ use super::nftables::Nftables;
 use super::packet::Packet;
 use super::ruleset::{Ruleset, Unseen};
 use super::tc::IngressFilters;
+use super::trace::Age;
 use crate::offload::{Firewall, MediaPorts};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -218,14 +219,15 @@ impl Ruleset {
     fn bypass_obstacle(&self, ports: &[MediaPorts]) -> Option<String> {
         let directions = ports.iter().flat_map(|ports| [(ports, false), (ports, true)]);
         let mut reasons = directions.filter_map(|(ports, is_outbound)| {
-            let effects = self.trace(&Packet {
+            let packet = Packet {
                 is_outbound,
                 local: ports.address,
                 local_ports: ports.range.clone(),
                 peer: None,
                 device: None,
                 dscp: None,
-            });
+            };
+            let effects = self.trace(&packet, Age::New);
             let chain = &self.chains[effects.inspects.or(effects.marks)?];
             Some(format!("{} must see each packet", chain.title))
         });

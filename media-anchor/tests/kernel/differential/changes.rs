@@ -51,7 +51,7 @@ pub(super) static NAT: [Change; 5] = [
     ),
 ];
 
-pub(super) static CHANGES: [Change; 16] = [
+pub(super) static CHANGES: [Change; 17] = [
     change(
         "the first link loses its carrier",
         "router ip link set eth0 down",
@@ -148,6 +148,12 @@ pub(super) static CHANGES: [Change; 16] = [
         "rules for other traffic",
         "$IPTABLES -A OUTPUT -p udp --dport 53 -j DROP; $IPTABLES -A OUTPUT -p tcp -j REJECT",
         "$IPTABLES -F OUTPUT",
+        None,
+    ),
+    change(
+        "a strict reverse path, which leads through the second link",
+        "echo 1 >/proc/sys/net/ipv4/conf/sb/rp_filter; ip $V route add $FAR via $SECOND metric 6",
+        "echo 0 >/proc/sys/net/ipv4/conf/sb/rp_filter; ip $V route del $FAR metric 6",
         None,
     ),
 ];

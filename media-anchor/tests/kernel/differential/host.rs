@@ -97,6 +97,10 @@ impl Host {
         net.b.ip(ROUTER);
         peer_b.ip(PEER_B);
         net.sbc.ip(SBC);
+        // A namespace inherits these settings from the machine.
+        for device in ["all", "sa", "sb", "sc"] {
+            net.sbc.sysctl(&format!("ipv4/conf/{device}/rp_filter"), "0");
+        }
         for family in ["ipv4", "ipv6"] {
             net.sbc.sysctl(&format!("{family}/conf/all/ignore_routes_with_linkdown"), "1");
         }
