@@ -109,10 +109,19 @@ async fn scenario() {
     wait_for(if heir.id() == c.id() { &mut c_events } else { &mut b_events }, adopted).await;
 
     // Enough writes to cause snapshots, so that the returning node cannot catch up from the log.
+    let before = heir.status().core.snapshot;
     for n in 10..200 {
         put(heir, n, 0).await;
     }
-    until("the log was compacted", WAIT, || heir.status().core.snapshot > 100);
+    until("the writes have caused a snapshot", WAIT, || heir.status().core.snapshot > before);
+    // The index of an automatic snapshot depends on how long the disk took for the one before it.
+    // Either survivor may lead, so both must drop the entries.
+    for survivor in [&b, &c] {
+        until("the log was compacted", WAIT, || {
+            survivor.take_snapshot();
+            survivor.status().core.snapshot > 100
+        });
+    }
     let a = Cluster::start(a_config).expect("a again");
     until("a is back", WAIT, || {
         has(&a, 199) && state_of(&a, a_id) == Some(NodeState::Up) && a.lease_valid()
