@@ -1,7 +1,7 @@
 //! A call after an outage: it is billed until the outage, unless it shows that it is still up.
 //!
 //! One side proves nothing, because a gateway may send to a phone that has hung up long ago. So each side
-//! must send media or a request, or accept a request. Only a peer's BYE or REFER is enough by itself, unless the
+//! must send media or a request, or accept a request. Only a peer's BYE or transfer is enough by itself, unless the
 //! call has been without audio for minutes. If the media timeout cannot decide about a call, its silent sides get
 //! a session refresh.
 
@@ -120,10 +120,9 @@ impl Call {
 
     /// A side has sent a request in its dialog.
     pub(super) fn hear_request(&mut self, cx: &Cx<'_>, side: Side, flow: &Flow, request: &Message) {
+        let is_timely = self.silence.is_some() && self.may_have_waited(cx);
         let Some(silence) = &mut self.silence else { return };
         let is_bye = request.method() == Some(&Method::Bye);
-        let silent_ms = cx.unix_ms().saturating_sub(self.facts.billed_until_ms(cx.unix_ms()));
-        let is_timely = silent_ms <= PATIENCE_MS || self.media.is_direct();
         if is_bye && !is_timely {
             return;
         }
@@ -134,6 +133,21 @@ impl Call {
         if leaves && is_timely && flow.local != INTERNAL {
             self.end_silence();
         }
+    }
+
+    /// The transfer that `transferor` has requested ends this call now. It counts as its REFER does, which
+    /// may have come before the outage: the CDR is written before the transferee can show anything.
+    pub(super) fn hear_transfer(&mut self, cx: &Cx<'_>, transferor: Side) {
+        let is_peer = self.view().leg(transferor).is_some_and(|leg| !cx.is_internal(&leg.hop));
+        if self.silence.is_some() && is_peer && self.may_have_waited(cx) {
+            self.end_silence();
+        }
+    }
+
+    /// Whether the people in a silent call may have stayed on the line until now.
+    fn may_have_waited(&self, cx: &Cx<'_>) -> bool {
+        let silent_ms = cx.unix_ms().saturating_sub(self.facts.billed_until_ms(cx.unix_ms()));
+        silent_ms <= PATIENCE_MS || self.media.is_direct()
     }
 
     /// A side has accepted a request. The re-INVITEs of a takeover alone do not count, because the peers

@@ -117,6 +117,7 @@ impl Call {
         let recording = if is_continued { self.recordings.hand_over(cx, transferee) } else { None };
         let ours = with_own_keys(cx, &leg, self.view().leg(transferee.other())?);
         let moving = Moving { leg, ours, identity, streams: streams.collect() };
+        self.hear_transfer(cx, transferee.other());
         // The target's trunk bills from its answer, however long the hand-over has waited.
         if let Some(at_ms) = target_answered_ms {
             self.facts.hung_up(at_ms);

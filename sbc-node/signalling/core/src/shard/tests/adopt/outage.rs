@@ -1,6 +1,8 @@
 //! After an outage of the cluster, a call is billed only if it shows that it is still up.
 
-use super::in_flight::{a_says, call_with, end_commit, hold_answer, hold_offer, settings};
+use super::in_flight::{
+    a_says, call_with, end_commit, hold_answer, hold_offer, settings, transfer,
+};
 use super::*;
 use crate::contract::{CallEnd, Command, ComponentOrder, GroupChange, MissedTime, WallClock};
 use crate::media::MediaId;
@@ -128,6 +130,23 @@ fn a_refer_shows_it_as_a_bye_does() {
         a_says(&mut w, &call, "REFER", 102, "Refer-To: <sip:300@example.com>\n");
         assert_eq!(w.core.calls().next().unwrap().is_silent, is_silent);
     }
+}
+
+#[test]
+fn a_transfer_from_before_a_short_outage_shows_it_when_its_target_answers() {
+    let (mut w, call) = call_with(settings(1));
+    let group = w.records[0].group();
+    let invite = transfer(&mut w, &call);
+    w.answer(Who::B, &invite, 100, "", "");
+    w.ms(4_000);
+    w.input(Input::Command(Command::MajorityLost(w.now)));
+    w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
+    w.ms(7_000);
+    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
+    assert!(w.core.calls().any(|call| call.is_silent));
+    w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    assert_eq!(billed(&w), (11, false));
 }
 
 #[test]
