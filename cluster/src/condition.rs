@@ -88,10 +88,12 @@ pub enum Admission {
     Closed,
     /// The process is stopping, and must get no calls at all.
     Stopping,
+    /// The leader's entry for a node of an earlier release. Such a node may be stopping, or may have
+    /// drained itself for an impairment, so it is no last resort.
+    Unreported,
 }
 
-/// The report of a node. The default is a sound node, and stands for a node of an earlier release,
-/// which reports nothing.
+/// The report of a node. The default is a sound node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     pub impairments: Impairments,
@@ -102,13 +104,17 @@ impl Condition {
     /// The width of a packed condition.
     pub(crate) const BITS: u32 = 9;
 
+    /// Stands for a node of an earlier release, which reports nothing and counts as sound.
+    pub(crate) const UNREPORTED: Condition =
+        Condition { impairments: Impairments(0), admission: Admission::Unreported };
+
     pub(crate) fn is_impaired(self) -> bool {
         !self.impairments.is_empty()
     }
 
     pub(crate) fn pack(self) -> u16 {
         let admission = match self.admission {
-            Admission::Open => 0,
+            Admission::Open | Admission::Unreported => 0,
             Admission::Closed => 1,
             Admission::Stopping => 2,
         };

@@ -386,7 +386,9 @@ impl RaftNode {
         self.note_request(data.unwrap_or_default());
         // A node that does not hear the answers could not take over from another one.
         if !request.lapsed {
-            self.note_condition(node, request.condition);
+            let has_report = request.is_condition_unread;
+            let condition = if has_report { request.condition } else { Condition::UNREPORTED };
+            self.note_condition(node, condition);
         }
         true
     }

@@ -162,7 +162,9 @@ impl Tables {
         if self.is_needed_as_last_resort(id, condition, conditions) {
             return vec![DrainMark::Suspended.put(id), end_drain];
         }
-        if self.is_last_resort(id) {
+        // If an operator has closed the node, its drain outlasts the impairment as the operator's.
+        let is_operators = condition.admission == Admission::Closed && !condition.is_impaired();
+        if self.is_last_resort(id) || (is_operators && self.automatic_drain(id).is_some()) {
             return vec![Command::unmark_drain(id)];
         }
         Vec::new()
@@ -184,7 +186,7 @@ impl Tables {
         condition: Condition,
         conditions: &Conditions,
     ) -> bool {
-        if condition.admission == Admission::Stopping {
+        if matches!(condition.admission, Admission::Stopping | Admission::Unreported) {
             return false;
         }
         let mut has_failure = false;
@@ -199,9 +201,10 @@ impl Tables {
         has_failure
     }
 
-    /// Whether another node is up, in contact and not impaired.
+    /// Whether another node is up, in contact, not impaired and not stopping.
     fn has_sound_successor(&self, id: NodeId, conditions: &Conditions) -> bool {
-        let is_sound = |other| conditions.get(&other).is_some_and(|it| !it.is_impaired());
+        let can_serve = |it: &Condition| !it.is_impaired() && it.admission != Admission::Stopping;
+        let is_sound = |other| conditions.get(&other).is_some_and(can_serve);
         self.nodes().any(|(other, node)| other != id && node.is_eligible() && is_sound(other))
     }
 

@@ -1,7 +1,7 @@
 //! Three connected cores: conditions on their way to the leader, and proposals that time out.
 
 use super::*;
-use crate::condition::{Condition, Impairment};
+use crate::condition::{Admission, Condition, Impairment};
 use crate::state::NodeState;
 
 const NO_LINK: Option<Impairment> = Some(Impairment::LinkLost);
@@ -13,6 +13,8 @@ struct Trio {
     is_cut: bool,
     /// Whether the leader keeps no condition and returns each request unchanged, as earlier releases do.
     has_earlier_leader: bool,
+    /// A follower whose requests have no condition, as those of earlier releases.
+    earlier_follower: Option<NodeId>,
 }
 
 impl Trio {
@@ -25,8 +27,14 @@ impl Trio {
             RaftNode::new(config, log, cell.clone(), Time::ZERO).expect("a core")
         };
         let cores = (1..).zip(&cells).map(start).collect();
-        let mut trio =
-            Trio { cores, cells, now: Time::ZERO, is_cut: false, has_earlier_leader: false };
+        let mut trio = Trio {
+            cores,
+            cells,
+            now: Time::ZERO,
+            is_cut: false,
+            has_earlier_leader: false,
+            earlier_follower: None,
+        };
         trio.run_ms(1_500);
         let leader = trio.cores[0].leader.expect("a leader");
         (trio, leader, NodeId(leader.0 % 3 + 1))
@@ -72,7 +80,7 @@ impl Trio {
             let (to, input) = match output {
                 Output::Persist(write) => (from, Input::Persisted(write.number)),
                 Output::Send { to, bytes } if !self.is_cut => {
-                    (*to, Input::Message { from, bytes: self.received(bytes) })
+                    (*to, Input::Message { from, bytes: self.received(from, bytes) })
                 }
                 _ => continue,
             };
@@ -84,15 +92,18 @@ impl Trio {
         !outputs.is_empty()
     }
 
-    fn received(&self, bytes: &Bytes) -> Bytes {
+    fn received(&self, from: NodeId, bytes: &Bytes) -> Bytes {
+        const UNREAD: u64 = 1 << 45;
         let mut message = Message::parse_from_bytes(bytes).expect("a message");
-        if !self.has_earlier_leader || message.get_msg_type() != MessageType::MsgReadIndexResp {
-            return bytes.clone();
-        }
+        let unread = match message.get_msg_type() {
+            MessageType::MsgReadIndexResp if self.has_earlier_leader => UNREAD,
+            MessageType::MsgReadIndex if self.earlier_follower == Some(from) => 0,
+            _ => return bytes.clone(),
+        };
         let entry = &mut message.entries[0];
         let (sender, word) = entry.data.split_last_chunk().expect("a lease request");
-        let unread = u64::from_be_bytes(*word) | 1 << 45;
-        entry.data = [sender, &unread.to_be_bytes()].concat().into();
+        let word = (u64::from_be_bytes(*word) & !UNREAD) | unread;
+        entry.data = [sender, &word.to_be_bytes()].concat().into();
         message.write_to_bytes().expect("bytes").into()
     }
 }
@@ -130,6 +141,44 @@ fn a_follower_leaves_the_decision_to_a_leader_that_reads_conditions() {
     (1..=3).for_each(|id| trio.report(NodeId(id), NO_LINK));
     trio.run_ms(2_000);
     assert_eq!(trio.core(follower).tables.read().node(follower).map(|node| node.drains), Some(0));
+}
+
+#[test]
+fn a_drained_follower_of_an_earlier_release_is_no_last_resort() {
+    for (is_earlier, wanted) in [(false, NodeState::Up), (true, NodeState::Draining)] {
+        let (mut trio, _, follower) = Trio::new();
+        trio.earlier_follower = is_earlier.then_some(follower);
+        let now = trio.now;
+        propose(trio.core(follower), now, 1, Command::drain(follower, false));
+        trio.run_ms(500);
+        (1..=3).map(NodeId).filter(|id| *id != follower).for_each(|id| trio.report(id, NO_LINK));
+        trio.run_ms(500);
+        assert_eq!(trio.state(follower), (wanted, false));
+    }
+}
+
+#[test]
+fn no_node_is_drained_in_favour_of_nodes_that_stop() {
+    let (mut trio, _, follower) = Trio::new();
+    for cell in &trio.cells {
+        cell.set_condition(Condition { admission: Admission::Stopping, ..Default::default() });
+    }
+    trio.run_ms(100);
+    trio.report(follower, NO_LINK);
+    trio.run_ms(500);
+    assert_eq!(trio.state(follower), (NodeState::Up, false));
+}
+
+#[test]
+fn the_drain_of_a_closed_node_becomes_the_operators_when_its_link_is_back() {
+    let (mut trio, _, follower) = Trio::new();
+    trio.report(follower, NO_LINK);
+    trio.run_ms(100);
+    assert_eq!(trio.state(follower), (NodeState::Draining, true));
+    let closed = Condition { admission: Admission::Closed, ..Default::default() };
+    trio.cells[Trio::index(follower)].set_condition(closed);
+    trio.run_ms(500);
+    assert_eq!(trio.state(follower), (NodeState::Draining, false));
 }
 
 #[test]

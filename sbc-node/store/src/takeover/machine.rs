@@ -382,7 +382,7 @@ impl Parts {
     fn refuse_calls(&mut self, step: &mut Step<'_, impl Host>, refuses: bool) {
         self.refuses_calls = refuses;
         let may_open = match step.host.admission() {
-            Admission::Open => true,
+            Admission::Open | Admission::Unreported => true,
             Admission::Closed => step.facts.is_last_resort,
             Admission::Stopping => false,
         };
