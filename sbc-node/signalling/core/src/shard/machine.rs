@@ -184,7 +184,10 @@ impl Core {
                 return;
             }
             Input::Refusal { flow, response } => {
-                cx.env.txn.send_unless_served(now, flow, &response);
+                // A suspended call has no transaction, but its INVITE is still being served.
+                if !cx.env.node.groups.has_suspended_leg(response.call_id().unwrap_or("")) {
+                    cx.env.txn.send_unless_served(now, flow, &response);
+                }
             }
             Input::SendFailed { token, error } => {
                 cx.env.txn.handle_send_failed(now, token, error);

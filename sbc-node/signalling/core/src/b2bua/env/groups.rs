@@ -196,6 +196,11 @@ impl AddressGroups {
         self.suspended.values().flat_map(|suspended| suspended.records.keys().copied())
     }
 
+    /// Whether a leg of a suspended call has this Call-ID.
+    pub(crate) fn has_suspended_leg(&self, call_id: &str) -> bool {
+        self.suspended.values().any(|suspended| suspended.call_ids.contains(call_id))
+    }
+
     pub(crate) fn has_suspended(&self) -> bool {
         !self.suspended.is_empty()
     }

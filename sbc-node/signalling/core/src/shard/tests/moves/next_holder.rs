@@ -36,3 +36,19 @@ fn a_ringing_call_that_comes_back_replaces_the_refused_copy_of_its_invite() {
     let statuses = Vec::from_iter(received(&w, Who::A).iter().filter_map(Message::status));
     assert!(statuses.contains(&200) && !statuses.contains(&503), "{}", w.ladder);
 }
+
+#[test]
+fn another_nodes_refusal_does_not_reach_the_caller_of_a_suspended_call() {
+    let (mut other, mut w) = (node(1), node(2));
+    ringing(&mut other);
+    other.input(Input::Command(Command::HangupAll));
+    let refusal = other.expect(Who::A, "503");
+    let invite = ringing(&mut w);
+    w.hand_over(Last);
+    w.input(Input::Refusal { flow: Who::A.flow(), response: Box::new(refusal) });
+    w.nothing(Who::A);
+    w.group_is(GroupChange::Held);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let statuses = Vec::from_iter(received(&w, Who::A).iter().filter_map(Message::status));
+    assert!(statuses.contains(&200) && !statuses.contains(&503), "{}", w.ladder);
+}
