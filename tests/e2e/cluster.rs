@@ -365,6 +365,7 @@ fn a_node_without_a_link_gives_its_calls_away() {
     went("link of the owner lost", &load, new_calls);
     let alarms = three.node(owner).ctl("status")["alarms"].to_string();
     assert!(alarms.contains("no carrier"), "{alarms}");
+    assert_eq!(three.node(owner).ctl("status")["state"], "draining");
     three.carrier(owner, "swo", true);
     three.wait_up(3);
     load.end(&three);

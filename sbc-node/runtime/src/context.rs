@@ -186,6 +186,16 @@ impl Context {
         }
     }
 
+    /// The state to show to operators. Unlike [`Context::state`], it includes a drain that the leader or
+    /// another node has begun.
+    pub fn shown_state(&self) -> NodeState {
+        let is_drained = self.cluster.as_ref().is_some_and(|it| it.is_out_of_service());
+        match self.state() {
+            NodeState::Running if is_drained => NodeState::Draining,
+            state => state,
+        }
+    }
+
     /// Once stopping, the state never changes again.
     pub fn set_state(&self, state: NodeState) {
         let value = match state {

@@ -568,6 +568,12 @@ impl Replication {
         self.taken.set_admission(admission);
     }
 
+    /// Whether the cluster has this node as draining or drained.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        let state = self.handle.read(|tables| tables.node(self.handle.id()).map(|row| row.state));
+        matches!(state, Some(NodeState::Draining | NodeState::Drained))
+    }
+
     /// Whether this node serves in spite of an operator's drain, because the others have failed.
     pub(crate) fn is_last_resort(&self) -> bool {
         self.handle.read(|tables| tables.is_last_resort(self.handle.id()))
@@ -587,8 +593,7 @@ impl Replication {
         if self.is_last_resort() {
             self.handle.propose(Command::unmark_drain(id)).await?;
         }
-        let state = self.handle.read(|tables| tables.node(id).map(|row| row.state));
-        if matches!(state, Some(NodeState::Draining | NodeState::Drained)) {
+        if self.is_out_of_service() {
             self.handle.propose(Command::drain(id, true)).await?;
         } else {
             // A drain that has timed out may still be committed. This command follows it in the log.

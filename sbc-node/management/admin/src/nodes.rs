@@ -90,7 +90,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         node: context.node().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: unix_ms().saturating_sub(context.started_ms),
-        state: context.state().as_str().to_owned(),
+        state: context.shown_state().as_str().to_owned(),
         shards: u32::try_from(context.shards.len()).unwrap_or(0),
         calls: answers.iter().map(|(_, (calls, _))| calls).sum(),
         transactions: answers.iter().map(|(_, (_, txns))| u64::try_from(*txns).unwrap_or(0)).sum(),

@@ -120,7 +120,7 @@ fn snapshot(context: &Context, calls: &CallMetrics, mut totals: Figures) -> snap
     let local = snapshot::LocalNode {
         name: printable::line(&context.node()).into_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        state: match context.state() {
+        state: match context.shown_state() {
             NodeState::Running => LocalState::Running,
             NodeState::Draining => LocalState::Draining,
             NodeState::Stopping => LocalState::Stopping,
