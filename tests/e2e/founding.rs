@@ -70,6 +70,17 @@ fn rfc4862_5_4_a_node_waits_until_another_machine_gives_up_its_ipv6_address() {
     ip(&format!("-n {} addr del {on_stranger}", three.net.ns("out")));
     wait_for("both addresses", LONG, || three.has_addresses(1).then_some(()));
     wait_for("the end of the alarm", LONG, || (!alarms(&node).contains(&alarm)).then_some(()));
+
+    // With `ndisc_notify`, Linux advertises its addresses whenever a device's MAC address is set.
+    let out = three.net.ns("out");
+    ip(&format!("netns exec {out} sysctl -qw net.ipv6.conf.to-swo.ndisc_notify=1"));
+    ip(&format!("-n {out} addr add {on_stranger} nodad"));
+    let alarm = format!("floating address {contested} is also claimed by 02:00:00:00:00:09");
+    wait_for("the alarm of the holder", LONG, || {
+        ip(&format!("-n {out} link set to-swo address 02:00:00:00:00:09"));
+        alarms(&node).contains(&alarm).then_some(())
+    });
+    assert!(three.has_addresses(1));
 }
 
 #[test]

@@ -143,4 +143,11 @@ impl Devices for Netlink {
     }
 
     fn end_probe(&mut self, _: IpAddr) {}
+
+    /// No machine outside the cluster has an address.
+    fn read_claims(&mut self, _: &Placed) -> Option<Mac> {
+        None
+    }
+
+    fn end_claims(&mut self, _: IpAddr) {}
 }

@@ -70,7 +70,7 @@ kinds! {
     /// A floating address that the node cannot serve.
     ///
     /// - `floating address` …: the node cannot put it on its device, lacks it, or has it in another
-    ///   group than the cluster
+    ///   group than the cluster; or another machine uses it
     Address = "address", "SbcAlarm";
     /// The cloud does not deliver a floating address to its holder, or would not.
     ///

@@ -22,6 +22,9 @@ const RELEASE_AGAIN: Duration = Duration::from_millis(200);
 /// switch misses the first.
 const ANNOUNCE_AGAIN: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
+/// The period of the later announcements. A router that has missed all earlier ones may otherwise keep
+/// the former holder in its cache for hours.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(20);
 
 /// The place at which an address should be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +193,16 @@ impl Addresses {
         }
         let planned = self.announce_at.len();
         self.announce_at.retain(|at| *at > now);
-        (self.announce_at.len() < planned).then_some(DeviceOrder::Announce)
+        let is_due = self.announce_at.len() < planned;
+        if self.announce_at.is_empty() {
+            self.announce_at.push(now + ANNOUNCE_EVERY);
+        }
+        is_due.then_some(DeviceOrder::Announce)
+    }
+
+    /// Has the addresses announced as soon as no other order is due.
+    pub(super) fn announce_now(&mut self, now: Instant) {
+        self.announce_at.push(now);
     }
 
     fn begin_round(&mut self, step: &mut Step<'_, impl Host>) {
@@ -223,7 +235,7 @@ impl Addresses {
         // The kernel may have removed the addresses while this thread did not run.
         if now >= since + Duration::from_secs(self.lifetime.seconds.into()) {
             self.announce_later(now);
-            self.announce_at.push(now);
+            self.announce_now(now);
         }
         self.round = Round::Running { since: now };
         self.confirmed_at = Some(confirmed_at);

@@ -119,6 +119,8 @@ pub enum Input {
     Device(DeviceReport),
     /// Another machine has answered an earlier [`Output::Probe`].
     InUse(IpAddr, Mac),
+    /// The answer to [`Output::ReadClaims`], if another machine has claimed the address.
+    Claimed(IpAddr, Mac),
     /// The answer to [`Output::Propose`].
     Proposed(Purpose, Result<CommandResult, ProposeError>),
     /// All shards have done a step of a hand-over. `waiting` calls need another round.
@@ -141,6 +143,10 @@ pub enum Output {
     Probe(Placed),
     /// No more answers for the address are needed.
     EndProbe(IpAddr),
+    /// Listen for other machines that claim a held address, and report one that has done so.
+    ReadClaims(Placed),
+    /// Stop listening, and discard the unread claims.
+    EndClaims(IpAddr),
     /// Write a command to the log. At most one is unanswered for each purpose.
     Propose(Purpose, Command),
     /// Give a command to every shard.
@@ -240,6 +246,8 @@ pub enum AddressProblem {
     Failing(Placed),
     /// This node is to hold the address, and another machine answers for it.
     InUse(Placed, Mac),
+    /// This node has the address on its device, and another machine uses it too.
+    Contested(Placed, Mac),
     /// Another member is configured with the address, and this node is not.
     Lacking { address: String, member: String },
     /// This node is configured with another group than the cluster has.
@@ -254,6 +262,9 @@ impl fmt::Display for AddressProblem {
             }
             AddressProblem::InUse(Placed { address, device }, mac) => {
                 write!(f, "floating address {address} is in use by {mac} on {device}")
+            }
+            AddressProblem::Contested(Placed { address, device }, mac) => {
+                write!(f, "floating address {address} is also claimed by {mac} on {device}")
             }
             AddressProblem::Lacking { address, member } => {
                 write!(f, "floating address {address} is configured on {member}, but not here")

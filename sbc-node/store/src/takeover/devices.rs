@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use sbc_cluster::Handle;
 use sbc_edge::cluster::config::ClusterConfig;
-use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
+use sbc_edge::floating::{Claims, Floating, FloatingError, Mac, Permit, Placed, Probe};
 
 use super::addresses::lifetime;
 use super::carriers::Carriers;
@@ -21,6 +21,9 @@ pub trait Devices {
     /// Asks for an address on its device. Returns the machine that has answered since the last call.
     fn probe(&mut self, placed: &Placed) -> Option<Mac>;
     fn end_probe(&mut self, address: IpAddr);
+    /// Listens on the device of an address. Returns a machine that has claimed it since the last call.
+    fn read_claims(&mut self, placed: &Placed) -> Option<Mac>;
+    fn end_claims(&mut self, address: IpAddr);
 }
 
 /// The devices of this machine's kernel.
@@ -29,6 +32,8 @@ pub struct KernelDevices {
     /// `None` on a node without floating addresses, which needs no privileges and gets no orders.
     floating: Option<Floating>,
     probes: BTreeMap<IpAddr, Probe>,
+    /// `None` for a device without neighbours.
+    claims: BTreeMap<IpAddr, Option<Claims>>,
     carriers: Carriers,
 }
 
@@ -102,6 +107,20 @@ impl Devices for KernelDevices {
         if let Some(probe) = self.probes.remove(&address) {
             // Closing blocks, and this thread has to refresh the other addresses in time.
             tokio::task::spawn_blocking(move || drop(probe));
+        }
+    }
+
+    fn read_claims(&mut self, placed: &Placed) -> Option<Mac> {
+        let claims = match self.claims.entry(placed.address) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(Claims::open(placed).ok()?),
+        };
+        claims.as_ref()?.read()
+    }
+
+    fn end_claims(&mut self, address: IpAddr) {
+        if let Some(claims) = self.claims.remove(&address).flatten() {
+            tokio::task::spawn_blocking(move || drop(claims));
         }
     }
 

@@ -292,6 +292,11 @@ impl<D: Devices> Driver<D> {
                 return answer.map(|mac| Input::InUse(placed.address, mac));
             }
             Output::EndProbe(address) => self.host.devices.end_probe(address),
+            Output::ReadClaims(placed) => {
+                let claimant = self.host.devices.read_claims(&placed);
+                return claimant.map(|mac| Input::Claimed(placed.address, mac));
+            }
+            Output::EndClaims(address) => self.host.devices.end_claims(address),
             Output::Propose(purpose, command) => {
                 let proposed = self.proposed.0.clone();
                 self.host.handle.submit(command, self.propose_within, move |result| {

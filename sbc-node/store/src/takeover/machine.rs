@@ -19,6 +19,7 @@ use super::cloud_gate::CloudGate;
 use super::conflicts::Conflicts;
 use super::contract::{Host, Input, Output, Purpose, Settings, Status};
 use super::declarations::Declarations;
+use super::defence::Defence;
 use super::drain::{Drain, Holding};
 use super::groups::Groups;
 use super::links::Links;
@@ -71,6 +72,7 @@ struct Parts {
     groups: Groups,
     addresses: Addresses,
     conflicts: Conflicts,
+    defence: Defence,
     adoptions: Adoptions,
     audit: Audit,
     declarations: Declarations,
@@ -92,6 +94,7 @@ impl Takeover {
             groups: Groups::new(settings, now),
             addresses: Addresses::new(settings, now),
             conflicts: Conflicts::new(settings),
+            defence: Defence::new(settings),
             adoptions: Adoptions::new(settings),
             audit: Audit::new(now),
             declarations: Declarations::new(settings, now),
@@ -162,6 +165,11 @@ impl Parts {
             Input::Event(event) => self.note_event(step, event),
             Input::Device(report) => self.addresses.note(step, &report),
             Input::InUse(ip, mac) => self.conflicts.note_answer(step.now, ip, mac),
+            Input::Claimed(ip, mac) => {
+                if self.defence.note_claim(step.now, ip, mac) {
+                    self.addresses.announce_now(step.now);
+                }
+            }
             Input::Proposed(purpose, result) => self.note_answer(step, purpose, result),
             Input::Answered { step, waiting } => self.groups.note_answer(step, waiting),
             Input::Census(shards) => self.note_census(step, shards.as_deref()),
@@ -291,7 +299,9 @@ impl Parts {
         self.audit.step(step, &self.adoptions);
         step.status.is_stranded = self.drain.is_stranded();
         step.status.placed = self.addresses.placed().collect();
-        let on_devices = self.addresses.problems().chain(self.conflicts.problems());
+        self.defence.step(step);
+        let of_others = self.conflicts.problems().chain(self.defence.problems());
+        let on_devices = self.addresses.problems().chain(of_others);
         step.status.address_problems = on_devices.chain(self.declarations.problems()).collect();
     }
 

@@ -11,6 +11,7 @@
 //! | `step.rs` | the facts and the outputs of one step; proposals |
 //! | `addresses.rs` | the addresses on the devices |
 //! | `conflicts.rs` | an address that another machine answers for is not taken |
+//! | `defence.rs` | a held address that another machine claims is announced again |
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
 //! | `drain.rs` | the stages of a drain, whether an operator or the leader has begun it |
 //! | `links.rs`, `carriers.rs` | the links of the floating addresses, which are part of this node's condition |
@@ -29,6 +30,7 @@ mod cloud_gate;
 mod conflicts;
 mod contract;
 mod declarations;
+mod defence;
 mod devices;
 mod drain;
 mod driver;

@@ -23,7 +23,7 @@ use announce::Announcer;
 use netlink::Netlink;
 pub use netlink::remove_all;
 pub use permit::{PERMIT_MARGIN, Permit};
-pub use probe::{Mac, Probe};
+pub use probe::{Claims, Mac, Probe};
 pub use tickle::tickle;
 pub use watch::Watch;
 

@@ -3,6 +3,8 @@
 //!
 //! Some routers and clouds answer for every address, and would keep a node from ever taking one. So each
 //! probe also asks for a decoy that nobody has, and a machine that claims it is not believed.
+//!
+//! The holder of an address does not probe for it, but listens for the [`Claims`] of other machines.
 
 use std::fmt;
 use std::io::{self, Read as _};
@@ -51,9 +53,7 @@ impl Probe {
         let Some(mac) = hardware_address(&placed.device)? else { return Ok(None) };
         let address = Question::open(index, mac, placed.address)?;
         let decoy = Question::open(index, mac, decoy_for(placed.address))?;
-        let links = nix::ifaddrs::getifaddrs()?;
-        let own = links.filter_map(|entry| entry.address?.as_link_addr()?.addr()).map(Mac);
-        Ok(Some(Probe { address, decoy, proxies: Vec::new(), own: own.collect() }))
+        Ok(Some(Probe { address, decoy, proxies: Vec::new(), own: own_macs()? }))
     }
 
     /// Sends a probe, and returns a machine that has claimed the address since the last call. It does
@@ -70,6 +70,39 @@ impl Probe {
         self.address.send();
         claimants.into_iter().find(|mac| !self.own.contains(mac) && !self.proxies.contains(mac))
     }
+}
+
+/// Receives the ARP packets and neighbour advertisements in which a machine claims an address
+/// (RFC 5227 §2.4). Dropping it blocks for tens of milliseconds.
+#[derive(Debug)]
+pub struct Claims(Question);
+
+impl Claims {
+    /// Returns `None` for a device without an Ethernet address.
+    ///
+    /// # Errors
+    /// If the device is missing, or the process lacks `CAP_NET_RAW`.
+    pub fn open(placed: &Placed) -> io::Result<Option<Claims>> {
+        let index = device_index(&placed.device).map_err(io::Error::other)?;
+        let Some(mac) = hardware_address(&placed.device)? else { return Ok(None) };
+        Ok(Some(Claims(Question::open(index, mac, placed.address)?)))
+    }
+
+    /// Another machine that has claimed the address since the last call. It does not block.
+    pub fn read(&self) -> Option<Mac> {
+        let claimants = self.0.claimants();
+        if claimants.is_empty() {
+            return None;
+        }
+        // A switch may reflect our own announcements, and a bond may have changed its address.
+        let own = own_macs().ok()?;
+        claimants.into_iter().find(|mac| !own.contains(mac))
+    }
+}
+
+fn own_macs() -> io::Result<Vec<Mac>> {
+    let links = nix::ifaddrs::getifaddrs()?;
+    Ok(links.filter_map(|entry| entry.address?.as_link_addr()?.addr()).map(Mac).collect())
 }
 
 /// The frame that asks for an address, and a socket for its answers.

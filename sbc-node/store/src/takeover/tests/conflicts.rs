@@ -127,3 +127,33 @@ fn a_move_from_before_an_outage_does_not_get_past_an_address_in_use() {
         assert_eq!((w.holder(1), problems(&mut w, 2)), (None, vec![IN_USE.to_owned()]));
     }
 }
+
+#[test]
+fn only_the_holder_announces_an_address_periodically() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.run_ms(5_000);
+    let before = w.node(1).announcements;
+    w.run_ms(60_000);
+    assert_eq!((w.node(1).announcements - before, w.node(2).announcements), (3, 0));
+}
+
+#[test]
+fn rfc5227_2_4_the_holder_keeps_a_claimed_address_and_defends_it_once_in_10_s() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.run_ms(5_000);
+    let before = w.node(1).announcements;
+    w.foreign.insert(ip(1));
+    for (ms, defences) in [(1_500, 1), (8_000, 1), (3_000, 2)] {
+        w.run_ms(ms);
+        assert_eq!(w.node(1).announcements - before, defences);
+    }
+    let claimed = "floating address 192.0.2.1 is also claimed by 02:00:00:00:00:09 on eth0";
+    assert_eq!((w.holder(1), problems(&mut w, 1)), (Some(1), vec![claimed.to_owned()]));
+    assert!(problems(&mut w, 2).is_empty());
+
+    w.foreign.clear();
+    w.run_ms(290_000);
+    assert_eq!(problems(&mut w, 1), [claimed]);
+    w.run_ms(11_000);
+    assert!(problems(&mut w, 1).is_empty());
+}

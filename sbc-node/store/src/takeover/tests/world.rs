@@ -78,6 +78,8 @@ pub(super) struct Node {
     pub(super) permit: Option<Instant>,
     /// The number of its probes that nobody has answered.
     pub(super) probes: usize,
+    /// The number of its announcements, apart from those with which it takes an address.
+    pub(super) announcements: usize,
     /// The addresses at which its shards were told to reset new connections.
     pub(super) early_resets: Vec<IpAddr>,
     settings: Settings,
@@ -373,6 +375,7 @@ impl Node {
             settings,
             permit: None,
             probes: 0,
+            announcements: 0,
             early_resets: Vec::new(),
             confirmed_at: now,
             is_cut_off: false,
@@ -410,7 +413,10 @@ impl Node {
                 return Some(Input::InUse(placed.address, Mac([2, 0, 0, 0, 0, 9])));
             }
             Output::Probe(_) => self.probes += 1,
-            Output::EndProbe(_) => {}
+            Output::ReadClaims(placed) if foreign.contains(&placed.address) => {
+                return Some(Input::Claimed(placed.address, Mac([2, 0, 0, 0, 0, 9])));
+            }
+            Output::EndProbe(_) | Output::ReadClaims(_) | Output::EndClaims(_) => {}
             Output::Device(order) => return Some(Input::Device(self.change_device(now, order))),
             Output::Propose(purpose, command) => {
                 self.proposals.push_back((now + self.latency, purpose, command));
@@ -475,7 +481,7 @@ impl Node {
                 taken.for_each(|(_, end)| *end = now + KERNEL_KEEPS);
             }
             DeviceOrder::Permit(until) => self.permit = Some(until),
-            DeviceOrder::Announce => {}
+            DeviceOrder::Announce => self.announcements += 1,
         }
         report
     }
