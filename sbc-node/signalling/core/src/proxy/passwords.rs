@@ -45,19 +45,23 @@ impl FinalResponse<'_> {
         }
         let is_logged_in = || login.is_some_and(|login| guard.is_logged_in(now, self.flow, login));
         let key = (login, purpose_of(self.response));
+        let is_call = concerns(self.response, "INVITE");
         match self.response.status().unwrap_or(0) {
             // Only a callee is busy or declines, so the server has let the request pass.
             200..300 | 486 | 600 | 603 if self.credentials.has_any() => {
                 guard.retry_accepted(source, key);
                 // A PBX that never registers has no other way to clear its 403s for barred numbers.
-                if concerns(self.response, "INVITE") {
-                    guard.auth_succeeded(source);
+                if is_call {
+                    guard.call_accepted(source, login);
                 }
             }
             // A 404 to other requests concerns their target, not their sender.
             404 if concerns(self.response, "REGISTER") => {
                 let user = self.response.to().ok().and_then(|to| to.uri().ok()?.user());
                 guard.unknown_user(now, source, user.unwrap_or(""));
+            }
+            403 if is_call && self.refuses_credentials() && !is_logged_in() => {
+                guard.call_forbidden(now, source, login);
             }
             _ if self.refuses_credentials() && !is_logged_in() => {
                 guard.credentials_refused(now, source, self.request, self.response, key);

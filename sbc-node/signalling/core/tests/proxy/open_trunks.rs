@@ -187,6 +187,20 @@ fn a_pbx_that_never_registers_is_not_banned_for_barred_numbers_among_its_calls()
     }
 }
 
+/// Servers pass a call to one of their users on without checking its credentials.
+#[test]
+fn a_call_with_made_up_credentials_does_not_clear_guesses() {
+    for (is_stateless, method) in [(false, "REGISTER"), (true, "REGISTER"), (false, "INVITE")] {
+        let mut w = guarded(is_stateless, |_| {});
+        for n in 0..20 {
+            assert!(!is_banned(&w, PHONE));
+            exchange(&mut w, &request_of_user("INVITE", 1), 2 * n, |sent| sent.response(486));
+            exchange(&mut w, &request_of_user(method, 2), 2 * n + 1, |sent| sent.response(403));
+        }
+        assert!(is_banned(&w, PHONE), "{method}");
+    }
+}
+
 #[test]
 fn an_office_whose_nonces_are_all_stale_is_not_banned() {
     let blf_key =

@@ -46,9 +46,21 @@ struct Record {
     failures: u16,
     /// The failures that successful logins have cleared in this period.
     cleared: u16,
+    /// For each of `failures` that was a 403 to a call, the hash of its login.
+    forbidden_calls: Vec<u64>,
     /// Hashes of the unknown users in its requests.
     users: SmallVec<[u64; 8]>,
     pending: PendingChallenges,
+}
+
+impl Record {
+    /// Clears up to `count` failures, as far as the allowance of the period reaches.
+    fn clear(&mut self, count: u16, config: &DictionaryConfig) {
+        let allowance = config.failures.saturating_mul(CLEARED_PER_LIMIT);
+        let cleared = count.min(self.failures).min(allowance.saturating_sub(self.cleared));
+        self.failures -= cleared;
+        self.cleared += cleared;
+    }
 }
 
 /// See the module documentation.
@@ -103,10 +115,22 @@ impl Dictionary {
     /// Clears the failures of a source after a good authentication, up to the allowance of its period.
     pub fn auth_succeeded(&mut self, source: IpAddr) {
         if let Some(record) = self.sources.get_mut(&source.to_canonical()) {
-            let allowance = self.config.failures.saturating_mul(CLEARED_PER_LIMIT);
-            let cleared = record.failures.min(allowance.saturating_sub(record.cleared));
-            record.failures -= cleared;
-            record.cleared += cleared;
+            record.forbidden_calls.clear();
+            record.clear(record.failures, &self.config);
+        }
+    }
+
+    /// Counts a 403 to a call with the credentials of `login`; true if the source reached its limit.
+    pub(super) fn call_forbidden(&mut self, now: Instant, source: IpAddr, login: u64) -> bool {
+        self.record(now, source).forbidden_calls.push(login);
+        self.auth_failed(now, source)
+    }
+
+    /// Clears the 403s to the calls of `login`, and no other failure.
+    pub(super) fn call_accepted(&mut self, source: IpAddr, login: u64) {
+        if let Some(record) = self.sources.get_mut(&source.to_canonical()) {
+            let own = record.forbidden_calls.extract_if(.., |it| *it == login).count();
+            record.clear(u16::try_from(own).unwrap_or(u16::MAX), &self.config);
         }
     }
 
@@ -150,6 +174,7 @@ impl Dictionary {
             since: now,
             failures: 0,
             cleared: 0,
+            forbidden_calls: Vec::new(),
             users: SmallVec::new(),
             pending: PendingChallenges::default(),
         };

@@ -91,6 +91,26 @@ impl Guard {
         }
     }
 
+    /// A server has answered a call with credentials with 403: the password is wrong, or the number is barred.
+    pub fn call_forbidden(&self, now: Instant, source: IpAddr, login: impl Hash) {
+        let counted = self.counted_addr(source);
+        let login = self.hasher.hash_one(login);
+        if !self.is_trusted(source)
+            && self.stripe(source).dictionary.call_forbidden(now, counted, login)
+        {
+            let by = self.dictionary_author(Guessed::Passwords);
+            self.ban_source(now, source, BanReason::Dictionary, &by);
+        }
+    }
+
+    /// A server has passed a call with credentials on, so the 403s to that login's calls were for barred
+    /// numbers. Other failures stay: servers pass calls to their own users on without checking credentials.
+    pub fn call_accepted(&self, source: IpAddr, login: impl Hash) {
+        let counted = self.counted_addr(source);
+        let login = self.hasher.hash_one(login);
+        self.stripe(source).dictionary.call_accepted(counted, login);
+    }
+
     /// The server has accepted a request with credentials, so its pending challenge was for a stale nonce.
     pub fn retry_accepted(&self, source: IpAddr, key: impl Hash) {
         let counted = self.counted_addr(source);
