@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::leg::{Leg, PeerPreconditions};
 use super::redirections::Search;
-use super::transfer::Referred;
+use super::transfer::{BridgedDial, Referred};
 use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
@@ -257,8 +257,8 @@ pub(crate) struct Setup {
     pub(crate) referred: Option<Referred>,
     /// A bot calls for the owner of another call (`setup/briefing.rs`).
     pub(crate) is_briefing: bool,
-    /// The number of that bot for Diversion, if the call presents the bot's caller.
-    pub(crate) dialling_bot: Option<Box<super::Diverted>>,
+    /// Set if that call is the second one of a bridged `<Dial>`.
+    pub(crate) bridged_dial: Option<Box<BridgedDial>>,
     /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
     pub(crate) stay: Option<Box<QueueStay>>,
     /// The number of times that the unanswered call was written to the replicated state.
@@ -397,7 +397,7 @@ impl Setup {
             replaced: None,
             referred: None,
             is_briefing: false,
-            dialling_bot: None,
+            bridged_dial: None,
             stay: None,
             early_writes: 0,
             credit: None,
@@ -421,7 +421,7 @@ impl Setup {
 
     /// Whether another party sends its caller to the target, by REFER or by a bot's `<Dial>`.
     pub(crate) fn is_transfer(&self) -> bool {
-        self.referred.is_some() || self.dialling_bot.is_some()
+        self.referred.is_some() || self.bridged_dial.is_some()
     }
 
     pub(crate) fn trying(&self) -> Option<&Trying> {

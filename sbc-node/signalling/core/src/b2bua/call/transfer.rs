@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::identity::CallerId;
 use super::key::CallKey;
 use super::leg::Leg;
 use super::owner::{Initiation, Owner};
@@ -16,6 +17,7 @@ use crate::queues::QueueVisit;
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
+use crate::user_id::UserId;
 
 /// A transfer that the SBC is carrying out, in the call that it changes.
 #[derive(Debug)]
@@ -112,6 +114,19 @@ pub(crate) enum JoinOffer {
 pub(crate) struct FormerSession {
     pub(crate) ours: Bytes,
     pub(crate) theirs: Bytes,
+}
+
+/// The parties behind the second call of a bot's bridged `<Dial>`. Its leg A is the gateway, but the target
+/// must see the bot's caller, as it would after a REFER.
+#[derive(Debug)]
+pub(crate) struct BridgedDial {
+    /// The caller's name for From.
+    pub(crate) from: String,
+    pub(crate) is_private: bool,
+    pub(crate) user: Option<UserId>,
+    pub(crate) caller_id: CallerId,
+    /// The number of the bot, for Diversion.
+    pub(crate) transferor: Option<Diverted>,
 }
 
 /// The origin of a call to a transfer target. Nobody waits for its responses.

@@ -54,18 +54,18 @@ impl CallTable {
     fn briefing(&mut self, cx: &mut Cx<'_>, invite: &Message) -> Option<Box<Briefing>> {
         let named = invite.first::<value::DialogRef<'_>>(HeaderName::TargetDialog).ok()??;
         let dialog = cx.env.dialogs.find(named.to_tag)?;
-        let found = self.with(cx, dialog.call, |call, cx| {
-            call.phase.up()?;
-            let bridge = call.bridge();
-            Some((bridge.referrer(cx, dialog.side)?, bridge.diverting(cx, dialog.side)))
-        });
-        let ((owner, way), transferor) = found.flatten()?;
         // The gateway marks the call of a `<Dial>` in its Contact.
         let contact = invite.contact().ok().flatten().and_then(|contact| contact.uri().ok());
         let is_dial = contact.is_some_and(|uri| uri.params().get("bridge").is_some());
-        let transferor = if is_dial { transferor } else { None };
+        let found = self.with(cx, dialog.call, |call, cx| {
+            call.phase.up()?;
+            let bridge = call.bridge();
+            let dial = if is_dial { Some(bridge.bridged_dial(cx, dialog.side)?) } else { None };
+            Some((bridge.referrer(cx, dialog.side)?, dial))
+        });
+        let ((owner, way), dial) = found.flatten()?;
         let refuses = owner.trunk.config.transfers == Transfers::Refuse;
-        let briefing = Box::new(Briefing { of: dialog.call.id, owner, transferor });
+        let briefing = Box::new(Briefing { of: dialog.call.id, owner, dial });
         (way == Initiation::BotTransfer && !refuses).then_some(briefing)
     }
 

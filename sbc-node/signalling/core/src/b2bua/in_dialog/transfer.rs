@@ -31,12 +31,12 @@ use std::sync::Arc;
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Client, Diverted, ExchangeKind, FarCall, Initiation, Obstacle, Outsider,
-    Owner, Peer, PendingRequest, Referral, Request, Step, Taker, TargetKind, Transfer,
-    TransferTarget,
+    Begin, BridgedDial, CallKey, Claim, Client, Diverted, ExchangeKind, FarCall, Initiation,
+    Obstacle, Outsider, Owner, Peer, PendingRequest, Referral, Request, Step, Taker, TargetKind,
+    Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::inbound::originator::public_number_of;
+use crate::b2bua::inbound::originator::{Originator, public_number_of};
 use crate::b2bua::inbound::permission::{first_trunk, trunk_of_payer};
 use crate::b2bua::message::numbers::{inner_name, translated_uri};
 use crate::b2bua::message::reason::EndHeaders;
@@ -192,13 +192,7 @@ impl Bridge<'_> {
     ) -> Option<Box<Begin>> {
         let transferor = self.leg(side)?;
         let transferee = self.leg(side.other())?;
-        // The transferor's dialog still has the former name, unless it accepts another From.
-        let from = self.view().identity(side.other()).shown.as_deref();
-        let from = from.unwrap_or(&transferor.dialog.local);
-        let from = match dialect::is_account(from, &transferor.trunk.config) {
-            true => transferee.dialog.remote.to_string(),
-            false => inner_name(from, &transferor.trunk.config).unwrap_or_else(|| from.to_owned()),
-        };
+        let from = self.transferee_name(side)?;
         let target = referral.target(cx, &transferor.trunk, uri);
         let refer = Some((&pending.request, uri));
         let invite = self.referred_invite(cx, side, &from, refer, target, forwards)?;
@@ -220,6 +214,32 @@ impl Bridge<'_> {
             server: pending.server,
             flow: pending.flow,
             target: TargetKind::Dialled,
+        }))
+    }
+
+    /// The From for the target of a transfer by `side`.
+    fn transferee_name(&self, side: Side) -> Option<String> {
+        let transferor = self.leg(side)?;
+        // The transferor's dialog still has the former name, unless it accepts another From.
+        let from = self.view().identity(side.other()).shown.as_deref();
+        let from = from.unwrap_or(&transferor.dialog.local);
+        if dialect::is_account(from, &transferor.trunk.config) {
+            return Some(self.leg(side.other())?.dialog.remote.to_string());
+        }
+        Some(inner_name(from, &transferor.trunk.config).unwrap_or_else(|| from.to_owned()))
+    }
+
+    /// The parties of a bridged `<Dial>` by the bot on `side`.
+    pub(crate) fn bridged_dial(&self, cx: &Cx<'_>, side: Side) -> Option<Box<BridgedDial>> {
+        let caller = self.leg(side.other())?;
+        let owner =
+            Owner { trunk: caller.trunk.clone(), user: caller.user.clone(), outsider: None };
+        Some(Box::new(BridgedDial {
+            from: self.transferee_name(side)?,
+            is_private: self.view().is_private(side.other()),
+            user: caller.user.clone(),
+            caller_id: Originator::of_owner(cx, owner).caller_id().clone(),
+            transferor: self.diverting(cx, side),
         }))
     }
 
@@ -254,7 +274,7 @@ impl Bridge<'_> {
 
     /// The number of the transferor on `side`. Many carriers accept the transferee's number only with
     /// one of their customer's in Diversion (RFC 5806).
-    pub(crate) fn diverting(&self, cx: &Cx<'_>, side: Side) -> Option<Diverted> {
+    fn diverting(&self, cx: &Cx<'_>, side: Side) -> Option<Diverted> {
         if self.view().is_private(side) {
             return None;
         }

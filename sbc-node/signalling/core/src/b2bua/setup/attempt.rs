@@ -248,9 +248,10 @@ impl Dialer<'_> {
             min_se: leg.dialog.min_se(),
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
-            transferor: match &setup.referred {
-                Some(referred) => referred.diverting(hop),
-                None => setup.dialling_bot.as_deref().filter(|_| !hop.trunk.config.users),
+            transferor: match (&setup.referred, &setup.bridged_dial) {
+                (Some(referred), _) => referred.diverting(hop),
+                (None, Some(dial)) if !hop.trunk.config.users => dial.transferor.as_ref(),
+                (None, _) => None,
             },
             context: setup.stay.as_deref().map_or(&[][..], QueueStay::context),
             attestation: setup.attestation,

@@ -5,12 +5,14 @@
 //! at that owner's cost.
 
 use super::invite::{self, Accepted, Briefing, CallService, NewCall};
-use crate::b2bua::env::{Candidate, Cx};
+use crate::b2bua::call::BridgedDial;
+use crate::b2bua::env::{Candidate, Cx, Refuse};
+use crate::sip::{self, Edit, HeaderName, Message};
 
 impl Candidate {
     /// Accepts the INVITE without a plan. Its target comes to the gate as the call's first redirection.
     pub(super) fn brief(
-        self: Box<Self>,
+        mut self: Box<Self>,
         cx: &mut Cx<'_>,
         briefing: Box<Briefing>,
         calls: usize,
@@ -18,6 +20,12 @@ impl Candidate {
         if let Err(refuse) = invite::check(cx, &self.request.incoming(), &self.sender.trunk, calls)
         {
             return self.refused(cx, refuse);
+        }
+        if let Some(dial) = &briefing.dial {
+            let Some(invite) = presenting_caller(cx, &self.request.message, dial) else {
+                return self.refused(cx, Refuse::new(500, ""));
+            };
+            self.request.message = invite;
         }
         // A bot that is full must still get rid of its callers, so its own limit only counts the call.
         let permit = match cx.env.routing.admit(cx.now, &self.sender.trunk, true) {
@@ -27,4 +35,15 @@ impl Candidate {
         let accepted = Accepted::unrouted(&self, permit);
         Some(NewCall { candidate: self, accepted, service: CallService::Brief(briefing) })
     }
+}
+
+/// The INVITE with the name and the privacy that the caller has now. The gateway knows only the first
+/// INVITE of its call, and a transfer may have replaced the caller since then.
+fn presenting_caller(cx: &Cx<'_>, invite: &Message, dial: &BridgedDial) -> Option<Message> {
+    let mut edit = Edit::of(invite);
+    edit.set(HeaderName::From, (&*dial.from, ";tag=", invite.from_tag()));
+    if dial.is_private {
+        edit.set(HeaderName::Privacy, "id");
+    }
+    sip::parse(edit.finish(), &cx.env.config.limits).ok()
 }

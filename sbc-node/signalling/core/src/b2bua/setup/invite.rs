@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Diverted, Facts, FinalRefusal, FraudEntry, Initiation, Leg,
+    BridgedDial, CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg,
     Negotiation, Owner, Peer, QueueStay, Redirections, Setup,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
@@ -52,8 +52,8 @@ pub(crate) struct Briefing {
     pub(crate) of: CallId,
     /// The bot, as the transferor in that call.
     pub(crate) owner: Owner,
-    /// The number of the bot, if the call presents the bot's caller, as that of a `<Dial>` does.
-    pub(crate) transferor: Option<Diverted>,
+    /// `None` for a warm transfer, whose call presents the bot.
+    pub(crate) dial: Option<Box<BridgedDial>>,
 }
 
 /// The data that an accepted INVITE needs to become a call.
@@ -415,7 +415,9 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
             setup.search.redirections =
                 Redirections::referred(Initiation::BotTransfer, target, briefing.owner, None);
             setup.is_briefing = true;
-            setup.dialling_bot = briefing.transferor.map(Box::new);
+            setup.search.redirections.caller =
+                briefing.dial.as_ref().map(|it| it.caller_id.clone());
+            setup.bridged_dial = briefing.dial;
         }
         CallService::Confirm => {}
         CallService::Announce(why) => {

@@ -34,7 +34,11 @@ impl Dialer<'_> {
         };
         let user = UserId::new(&*ask.aor);
         let trunk = hop.trunk.clone();
-        let sender = (&self.account.a.trunk.config, self.account.a.user.as_ref());
+        let caller = match &self.setup.bridged_dial {
+            Some(dial) => dial.user.as_ref(),
+            None => self.account.a.user.as_ref(),
+        };
+        let sender = (&self.account.a.trunk.config, caller);
         tenancy::present_caller(cx, &mut search.plan, at, sender, &user);
         self.account.facts.user_called(&user);
         trying.users.push(CalledUser { user: user.clone(), attempt: number, trunk });

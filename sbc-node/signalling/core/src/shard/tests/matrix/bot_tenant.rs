@@ -87,10 +87,15 @@ fn bot_calls_for_caller(s: &mut Stage, to: &str, mark: &str) {
     s.c.dials(A100, BOT);
     s.settle();
     s.bot_answers();
+    bot_calls_beside(s, to, mark);
+}
+
+/// Sends the second INVITE for the bot's last call.
+fn bot_calls_beside(s: &mut Stage, to: &str, mark: &str) {
     let (first, branch) = (s.bot_invite(), s.c.h.w.branch());
     s.gateway_says(&format!(
         "INVITE sip:{to}@192.0.2.9 SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\n\
-         Max-Forwards: 70\nFrom: <sip:+4940100@192.0.2.2>;tag=dial\nTo: <sip:{to}@192.0.2.9>\n\
+         Max-Forwards: 70\nFrom: <sip:102@192.0.2.2>;tag=dial\nTo: <sip:{to}@192.0.2.9>\n\
          Call-ID: {branch}\nCSeq: 1 INVITE\nContact: <sip:bot@192.0.2.2{mark}>\n\
          Target-Dialog: {};local-tag={};remote-tag=bot\n{}",
         first.call_id().unwrap(),
@@ -118,5 +123,39 @@ fn a_dial_parks_its_call_in_a_slot_and_a_briefing_does_not() {
         let mut s = Stage::begin(settings, Scenario::Park, None, NUMBER);
         bot_calls_for_caller(&mut s, SLOT, mark);
         assert_eq!(s.has_call_with(Some(&address(SLOT)), None), is_parked, "{}", s.ladder());
+    }
+}
+
+/// The From of the gateway is the extension 102 in each case, which `b.example` has too.
+#[test]
+fn the_target_of_a_dial_sees_the_caller_as_after_a_refer() {
+    const OTHER_TENANT: &str = "+4940222101";
+    for (caller, privacy, to, shown) in [
+        (A100, "", NUMBER, "+4930111100"),
+        (A100, "", OTHER_TENANT, "+4930111100"),
+        (A102, "", OTHER_TENANT, "anonymous"),
+        (A102, "", "101", "102"),
+        (A100, "Privacy: id\n", "101", "anonymous"),
+        (A100, "Privacy: id\n", NUMBER, "anonymous"),
+    ] {
+        let [referred, bridged] = [false, true].map(|is_bridged| {
+            let mut s = with_bot_of(None);
+            let rest = format!("{privacy}{}", sdp(SDP_B));
+            caller.sends(&mut s.c.h.w, "INVITE", &format!("sip:{BOT}@a.example"), &rest);
+            s.settle();
+            s.bot_answers();
+            if is_bridged {
+                bot_calls_beside(&mut s, to, ";bridge=1");
+            } else {
+                s.bot_transfers(to);
+            }
+            let invite = s.at_carrier().or(A101.got(&s.c.h.w)).or(B101.got(&s.c.h.w));
+            let invite = invite.unwrap_or_else(|| panic!("{}", s.ladder()));
+            let from = invite.from().unwrap().uri().unwrap().user_decoded().into_owned();
+            let headers = [HeaderName::PAssertedIdentity, HeaderName::Privacy];
+            (from, headers.map(|name| invite.header(name).map(str::to_owned)))
+        });
+        assert_eq!(bridged, referred, "{caller:?} {privacy} {to}");
+        assert_eq!(bridged.0, shown, "{caller:?} {privacy} {to}");
     }
 }
