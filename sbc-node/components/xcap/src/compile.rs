@@ -89,9 +89,9 @@ fn parts<'a, 'i>(rule: Node<'a, 'i>, kind: &'static str) -> impl Iterator<Item =
     named(rule, (POLICY, kind)).flat_map(xml::children)
 }
 
-/// Whether a rule grants all services, persons and devices, and says nothing about their attributes. Jitsi
-/// writes that for contacts that may see everything, although by RFC 5025 §3.3.2 it would hide "away".
-fn grants_all_components(rule: Node<'_, '_>) -> bool {
+/// Whether this is Jitsi's rule for its contacts. It grants all services, persons and devices but none of
+/// their attributes, which by RFC 5025 §3.3.2 would hide "away". In any other rule, that omission is meant.
+fn is_default_of_jitsi(rule: Node<'_, '_>) -> bool {
     const GRANTS: [(&str, &str); 3] = [
         ("provide-services", "all-services"),
         ("provide-persons", "all-persons"),
@@ -102,12 +102,14 @@ fn grants_all_components(rule: Node<'_, '_>) -> bool {
         elements
             .any(|it| it.has_tag_name((RULES, component)) && named(it, (RULES, all)).count() > 0)
     };
-    parts(rule, "transformations").count() == GRANTS.len() && GRANTS.into_iter().all(has)
+    rule.attribute("id") == Some("presence_allow")
+        && parts(rule, "transformations").count() == GRANTS.len()
+        && GRANTS.into_iter().all(has)
 }
 
 fn permissions(rule: Node<'_, '_>) -> Permissions {
-    if grants_all_components(rule) {
-        return Permissions::ALL;
+    if is_default_of_jitsi(rule) {
+        return Permissions { notes: false, ..Permissions::ALL };
     }
     let mut granted = Permissions::default();
     for element in parts(rule, "transformations") {

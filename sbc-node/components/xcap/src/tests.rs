@@ -267,16 +267,19 @@ fn rfc5025_3_3_one_transformation_makes_all_others_necessary() {
 }
 
 #[test]
-fn a_rule_for_all_components_shows_everything_unless_it_names_an_attribute() {
+fn only_the_default_rule_of_jitsi_shows_activities_without_granting_them() {
     let all = "<p:provide-services><p:all-services/></p:provide-services>\
         <p:provide-persons><p:all-persons/></p:provide-persons>\
         <p:provide-devices><p:all-devices/></p:provide-devices>";
-    let granted = |more: &str| {
-        compiled(&rule("", "allow", &format!("{all}{more}")), "", 0).rules.0[0].permissions
+    let granted = |id: &str, more: &str| {
+        let rule = rule("", "allow", &format!("{all}{more}")).replace("'r'", &format!("'{id}'"));
+        compiled(&rule, "", 0).rules.0[0].permissions
     };
-    assert_eq!(granted(""), Permissions::ALL);
     let components = Permissions { services: true, person: true, ..Permissions::default() };
-    assert_eq!(granted("<p:provide-activities>false</p:provide-activities>"), components);
+    assert_eq!(granted("presence_allow", ""), Permissions { activities: true, ..components });
+    assert_eq!(granted("colleagues", ""), components);
+    let hidden = "<p:provide-activities>false</p:provide-activities>";
+    assert_eq!(granted("presence_allow", hidden), components);
 }
 
 #[test]
