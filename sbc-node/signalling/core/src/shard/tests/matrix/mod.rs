@@ -264,7 +264,7 @@ rows! {
     Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
     Park as Transfer => User, park, [
         (Parked, OWN_LIMITS),
-        (Parked, &[Count, Takeover]),
+        (Parked, &[Count]),
         (NothingRings, &[RingTimeout]),
         (Inside, &[TrunkLimit]),
         (NotForEmergencies, EMERGENCIES),

@@ -453,8 +453,8 @@ impl Stage {
             Count => self.connect().is_some() && self.counted() == 1,
             Takeover => self.connect().is_some_and(|call| {
                 let mut heir = self.heir();
-                // The CDR of a call that is picked up stays that of its caller.
-                heir.counted() == 1
+                // A parked call counts on no node. The CDR of a call that is picked up stays that of its caller.
+                heir.counted() == u64::from(self.way != Scenario::Park)
                     && (row(self.way).passes_as == Scenario::Pickup || heir.is_recorded(&call))
             }),
             Cdr => self.connect().is_some_and(|call| self.is_recorded(&call)),
