@@ -23,7 +23,7 @@ impl Call {
             return cx.report_answered(self.view());
         };
         // This may be the only record of the call, so it has the duration limit already.
-        let limit = duration_limit(cx, &self.a, &b);
+        let limit = duration_limit(cx, &self.facts, [&self.a, &b]);
         self.facts.duration_limited(limit.map(|limit| later_by(cx.unix_ms(), limit)));
         let leg = ReplicatedLeg {
             moving_seq: unseen_ok(cx, &b, answered.owed_ack()),
@@ -141,7 +141,7 @@ impl Established {
         a: &Leg,
         facts: &mut Facts,
     ) {
-        let Some(limit) = duration_limit(cx, a, &self.b) else { return };
+        let Some(limit) = duration_limit(cx, facts, [a, &self.b]) else { return };
         let now_ms = cx.unix_ms();
         let ends_by_ms = later_by(facts.answered_ms().unwrap_or(now_ms), limit);
         facts.duration_limited(Some(ends_by_ms));
@@ -152,15 +152,19 @@ impl Established {
 }
 
 /// The longest time of a call from its answer. The limits of the node and of a leg's trunk cover the leg's
-/// whole dialog, so the time before a transfer counts too, such as the wait in a queue.
-fn duration_limit(cx: &Cx<'_>, a: &Leg, b: &Leg) -> Option<Duration> {
+/// whole dialog, so the time before a transfer counts too, such as the wait in a queue. A party that is
+/// transferred to an emergency number gets the full time again.
+fn duration_limit(cx: &Cx<'_>, facts: &Facts, legs: [&Leg; 2]) -> Option<Duration> {
     let left_for = |leg: &Leg| {
         let limits = [leg.trunk.config.max_duration, cx.env.config.calls.max_duration];
         let limit = limits.into_iter().flatten().min()?;
-        let used_ms = leg.history.as_ref().map_or(0, |history| history.connected_ms);
-        Some(limit.saturating_sub(Duration::from_millis(used_ms)))
+        let Some(history) = &leg.history else { return Some(limit) };
+        if cx.env.routing.table().is_emergency(&facts.billing().number) {
+            return Some(limit);
+        }
+        Some(limit.saturating_sub(Duration::from_millis(history.connected_ms)))
     };
-    [a, b].into_iter().filter_map(left_for).min()
+    legs.into_iter().filter_map(left_for).min()
 }
 
 fn later_by(unix_ms: u64, time: Duration) -> u64 {
