@@ -85,7 +85,7 @@ impl Presence {
     fn notify(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index) else { return };
         if let Some(underway) = &mut watcher.underway {
-            underway.again = true;
+            underway.has_changed = true;
             return;
         }
         if watcher.reachability == Reachability::Lost {
@@ -119,7 +119,12 @@ impl Presence {
         };
         self.last = self.last.wrapping_add(1);
         let is_last = watcher.ends.is_some();
-        watcher.underway = Some(Underway { number: self.last, again: composed.has_more, is_last });
+        watcher.underway = Some(Underway {
+            number: self.last,
+            has_changed: false,
+            has_more: composed.has_more,
+            is_last,
+        });
         watcher.notified = Some(composed.notified);
         watcher.version = watcher.version.saturating_add(1);
         watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(1);
@@ -170,23 +175,30 @@ impl Presence {
                 self.stats.subscriptions_lost += 1;
                 self.remove(index);
             }
-            NotifyResult::Answered(status) => {
+            NotifyResult::Answered(..300) => {
                 watcher.reachability = Reachability::Answering;
-                watcher.retries = 0;
-                if status >= 300 {
-                    watcher.notified = None;
+                // A retry begins with the first part again, so only the last part ends the count.
+                if !underway.has_more {
+                    watcher.retries = 0;
                 }
-                match (underway.again, status) {
-                    (false, _) => {}
-                    (true, ..300) => self.touch(now, index),
-                    // A list in several parts would otherwise begin again at once, without end.
-                    (true, 300..) => self.pause(index, now + RETRY),
+                if underway.has_changed || underway.has_more {
+                    self.touch(now, index);
+                }
+            }
+            NotifyResult::Answered(_) => {
+                watcher.reachability = Reachability::Answering;
+                watcher.notified = None;
+                // The phone still lacks the parts after the one that it has refused.
+                let begins_again = underway.has_more && watcher.retries < RETRIES_MAX;
+                watcher.retries = if begins_again { watcher.retries + 1 } else { 0 };
+                if begins_again || underway.has_changed {
+                    self.pause(index, now + RETRY);
                 }
             }
             NotifyResult::Busy(retry_after) => {
                 watcher.reachability = Reachability::Answering;
                 watcher.notified = None;
-                self.retry(now, index, retry_after, underway.again);
+                self.retry(now, index, retry_after, underway.has_changed);
             }
             // The phone has answered before, and the next document may fit into a datagram.
             NotifyResult::FragmentsLost
@@ -195,7 +207,7 @@ impl Presence {
             {
                 watcher.retries += 1;
                 watcher.notified = None;
-                if underway.again {
+                if underway.has_changed || underway.has_more {
                     self.touch(now, index);
                 }
             }
@@ -233,6 +245,9 @@ impl Presence {
         self.pause(index, now + delay);
         if let Some(watcher) = self.watchers.get_mut(index) {
             watcher.is_queued = true;
+        }
+        if has_changed {
+            self.touch(now, index);
         }
     }
 }

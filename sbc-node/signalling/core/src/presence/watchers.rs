@@ -51,7 +51,7 @@ pub(super) struct Watcher {
     pub(super) pause: Option<TimerKey>,
     /// The pause only spreads routine NOTIFYs or delays a retry, so a change of the state cuts it short.
     pub(super) is_queued: bool,
-    /// The NOTIFYs in a row that got 500 or 503, or were lost in fragments.
+    /// The NOTIFYs that were refused or lost in fragments since the watcher last accepted the whole state.
     pub(super) retries: u8,
 }
 
@@ -67,8 +67,10 @@ impl Watcher {
 pub(super) struct Underway {
     /// See [`WatcherKey`](super::WatcherKey).
     pub(super) number: u32,
-    /// Another NOTIFY has to follow.
-    pub(super) again: bool,
+    /// The state has changed since it was written.
+    pub(super) has_changed: bool,
+    /// It contains only a part of the state, and further parts follow.
+    pub(super) has_more: bool,
     /// It ends the subscription.
     pub(super) is_last: bool,
 }
