@@ -175,6 +175,7 @@ fn one(
         states_bandwidth: raw.sdp_bandwidth,
         max_kbps: raw.max_kbps,
         is_prepaid: raw.prepaid,
+        reports_failed_texts: raw.xmpp.is_some(),
         direct_media: sbc_core::routing::DirectMedia {
             zone: text(&raw.direct_media).filter(|zone| !zone.is_empty()),
             is_for_one_nat: raw.direct_media_behind_nat,

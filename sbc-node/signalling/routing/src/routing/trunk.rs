@@ -160,6 +160,9 @@ pub struct TrunkConfig {
     pub direct_media: DirectMedia,
     /// Its calls need credit, also those that it forwards or transfers.
     pub is_prepaid: bool,
+    /// Its gateway tells the sender of a text about a failure. The SMS gateway cannot, because it has
+    /// confirmed the text to the centre already.
+    pub reports_failed_texts: bool,
     pub headers: HeaderPolicy,
     /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
     pub signed: bool,
@@ -248,6 +251,7 @@ impl TrunkConfig {
             states_bandwidth: false,
             direct_media: DirectMedia::default(),
             is_prepaid: false,
+            reports_failed_texts: false,
             headers: HeaderPolicy::default(),
             signed: false,
             attestation: Attestation::Gateway,

@@ -441,8 +441,9 @@ impl Relays {
         if let Some(dest) = relay.dest.filter(|_| relay.contact.is_none()) {
             cx.env.routing.servers().note_silence(cx.now, Server::at(&dest));
         }
-        // A stored copy would not arrive either, so the sender has to learn that its text is too long (RFC 7572 §6).
-        if relay.is_fragmented {
+        // A sender that can be told learns that its text is too long (RFC 7572 §6). Any other text is stored or
+        // repeated, because the phone may only be switched off.
+        if relay.is_fragmented && relay.from.config.reports_failed_texts {
             relay.failure = Some(513);
         }
         self.next(cx, index as usize);

@@ -1,10 +1,12 @@
 //! The delivery policy of our own NOTIFY and MESSAGE requests. B is bob's phone, and C carol's.
 
+use super::hoster::{last_status, route, to};
 use super::presence::{has, notified, office, register, says};
 use super::world::*;
 use crate::contract::Input;
-use crate::net::Transport;
+use crate::net::{Flow, INTERNAL, InterfaceId, Transport};
 use crate::presence::{Mwi, Policy, PresenceUpdate};
+use crate::routing::RouteMatch;
 use crate::sip::Message;
 
 /// A request of a user for bob's address, by a phone behind NAT.
@@ -177,4 +179,83 @@ fn rfc3858_watcher_info_for_a_phone_behind_nat_comes_in_parts_that_fit_a_datagra
     }
     w.ms(10_000);
     w.nothing(Who::B);
+}
+
+#[test]
+fn a_long_text_for_a_silent_phone_is_stored_unless_its_gateway_can_tell_the_sender() {
+    for (reports_failed_texts, status) in [(true, 513), (false, 202)] {
+        let mut settings = office(Policy::default());
+        settings.two.interface = InterfaceId(2);
+        settings.two.peers = vec![peer("192.0.2.2")];
+        settings.two.enabled = true;
+        settings.two.reports_failed_texts = reports_failed_texts;
+        settings.routes = vec![route(RouteMatch::default(), to("one"))];
+        let mut w = settings.begin();
+        says_behind_nat(&mut w, (Who::B, "bob"), "REGISTER", "");
+        let text = format!(
+            "MESSAGE sip:bob@example.com SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch=z9hG4bKt\n\
+             Max-Forwards: 70\nFrom: <sip:+4915100001@192.0.2.2>;tag=1\nTo: <sip:bob@example.com>\n\
+             Call-ID: t\nCSeq: 1 MESSAGE\nContent-Type: text/plain\n\n{}",
+            "x".repeat(2_000)
+        );
+        let flow = Flow { interface: InterfaceId(2), local: INTERNAL, ..Who::C.flow() };
+        w.input(Input::Here { flow, data: wire_form(&text).into() });
+        w.ms(40_000);
+        assert_eq!(last_status(&w, Who::C), Some(status), "{}", w.ladder);
+        w.forget(Who::B);
+        says_behind_nat(&mut w, (Who::B, "bob"), "REGISTER", "");
+        let is_delivered = w.all(Who::B).iter().any(|it| it.body().len() == 2_000);
+        assert_eq!(is_delivered, !reports_failed_texts, "{}", w.ladder);
+    }
+}
+
+#[test]
+fn rfc3261_18_1_1_a_large_message_falls_back_to_udp_if_the_phone_ignores_tcp() {
+    let mut w = Settings { tcp: true, ..office(Policy::default()) }.begin();
+    store(&mut w, &"x".repeat(2_000));
+    register(&mut w, Who::B);
+    w.expect(Who::B, "MESSAGE");
+    w.ms(600);
+    let message = w.expect(Who::B, "MESSAGE");
+    assert_eq!(w.sent_by.last().map(|(_, by)| *by), Some(Transport::Udp));
+    w.answer(Who::B, &message, 200, "t", "");
+    assert_eq!(w.core.presence_stats().messages_delivered, 1);
+}
+
+#[test]
+fn a_change_during_a_refused_notify_does_not_wait_for_its_retry() {
+    let mut w = office(Policy::default()).begin();
+    says(&mut w, Who::B, "SUBSCRIBE", "bob", "Event: message-summary\n");
+    w.expect(Who::B, "200");
+    w.until(Who::B);
+    let first = w.expect(Who::B, "NOTIFY");
+    set_mailbox(&mut w, 2);
+    w.ms(1_100);
+    w.forget(Who::B);
+    w.answer(Who::B, &first, 503, "", "Retry-After: 30\n");
+    w.ms(2_000);
+    let next = w.all(Who::B).remove(0);
+    has(&String::from_utf8_lossy(next.body()), &["Voice-Message: 2/0"]);
+}
+
+#[test]
+fn a_document_in_parts_is_given_up_if_the_phone_always_refuses_one_part() {
+    for status in [500, 400] {
+        for refused in ["DoNotDisturbEvent", "forwardImmediate", "forwardBusy"] {
+            let mut w = office(Policy::default()).begin();
+            says(&mut w, Who::B, "SUBSCRIBE", "bob", "Event: as-feature-event\n");
+            w.expect(Who::B, "200");
+            let mut refusals = 0;
+            for _ in 0..2_000 {
+                let Some(notify) = w.next(Who::B) else {
+                    w.ms(100);
+                    continue;
+                };
+                let is_refused = String::from_utf8_lossy(notify.body()).contains(refused);
+                refusals += u32::from(is_refused);
+                w.answer(Who::B, &notify, if is_refused { status } else { 200 }, "", "");
+            }
+            assert_eq!(refusals, 6, "{status} for {refused}");
+        }
+    }
 }
