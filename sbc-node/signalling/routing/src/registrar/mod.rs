@@ -66,7 +66,7 @@ use auth::Moment;
 use remote::Remote;
 
 use crate::net::{ConnId, Flow};
-use crate::sip::{Message, Method, UriRef};
+use crate::sip::{HeaderName, Message, Method, UriRef};
 
 /// The registrar of one shard.
 pub struct Registrar {
@@ -80,6 +80,14 @@ pub struct Registrar {
     /// Names and addresses of this node that phones may use in place of a domain.
     hosts: Vec<Box<str>>,
     flows: Option<Arc<Flows>>,
+}
+
+/// The wait of a phone whose tenant is moving to another cell of the fleet.
+const MOVING_RETRY_AFTER_S: u32 = 15;
+
+/// Whether the sender of a REGISTER registers its own address (RFC 3261 §10.2).
+fn is_first_party(register: &Message) -> bool {
+    matches!((register.from(), register.to()), (Ok(from), Ok(to)) if from.uri_str == to.uri_str)
 }
 
 impl Registrar {
@@ -201,8 +209,14 @@ impl Registrar {
         let policy = &*self.policy;
         let repeat = || again() || register::is_repeat(table, policy, now, flow, message);
         let access = self.access(flow, message, Moment { now, now_s, salt }, repeat, false)?;
-        self.check_cell(&access, message)?;
-        Ok(access)
+        let Err(refusal) = self.check_cell(&access, message) else { return Ok(access) };
+        // The user's tenant is moving, and a binding here would be lost. Many phones give up after a 403, and after
+        // a 503 they would send no emergency call either (RFC 3261 §21.5.4).
+        if is_first_party(message) && self.is_sent_by_domain(flow, &access, message) {
+            let headers = vec![(HeaderName::RetryAfter, MOVING_RETRY_AFTER_S.to_string())];
+            return Err(RegistrarReply { headers, ..RegistrarReply::new(500, "Tenant Is Moving") });
+        }
+        Err(refusal)
     }
 
     /// The second half of [`Registrar::register`]: carries out the request of an authenticated

@@ -1,6 +1,7 @@
 //! Calls while a change of the configuration reaches one cluster after the other.
 
 use sbc_core::net::Transport;
+use sbc_core::sip::HeaderName;
 
 use super::lab::{FRONT, Lab, Party};
 use super::*;
@@ -98,6 +99,22 @@ fn the_phones_of_a_tenant_that_moves_call_through_the_cell_that_the_front_choose
         }
         assert_eq!(lab.calls(), calls);
     }
+}
+
+#[test]
+fn a_phone_of_a_tenant_that_moves_is_asked_to_register_again_until_the_front_has_changed() {
+    let moved = SHARED
+        .replace("tenants = \"a.example\"\n", "")
+        .replace("tenants = \"b.example\"", "tenants = [\"a.example\", \"b.example\"]");
+    let ann = Party(Transport::Udp, "203.0.113.1:40001");
+    let mut lab = Lab::new(SHARED);
+    reload(&mut lab, 1, &moved);
+    reload(&mut lab, 2, &moved);
+    lab.request(ann, "REGISTER", ["ann@a.example"; 2], "");
+    assert_eq!(lab.take(ann, "SIP/2.0 500").header(HeaderName::RetryAfter), Some("15"));
+    reload(&mut lab, FRONT, &moved);
+    lab.request(ann, "REGISTER", ["ann@a.example"; 2], "");
+    lab.take(ann, "SIP/2.0 200");
 }
 
 #[test]
