@@ -29,7 +29,7 @@ fn a_new_nonce_counts_as_a_wrong_password_only_if_the_retry_is_challenged_too() 
         resolve(&mut w);
         let request = w.expect(Who::A, "REGISTER");
         match challenge {
-            Some(challenge) => _ = w.answer(Who::A, &request, 401, "core", challenge),
+            Some(challenge) => w.answer(Who::A, &request, 401, "core", challenge),
             None => grant(&mut w, &request, 60),
         }
         w.expect(Who::B, if challenge.is_some() { "401" } else { "200" });
