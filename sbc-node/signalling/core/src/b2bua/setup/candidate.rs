@@ -45,9 +45,15 @@ impl Candidate {
         let received = request.message.clone();
         verstat::distrust(cx, &sender.trunk, &mut request.message);
         cx.apply_inbound_rules(&sender.trunk, &mut request.message);
-        dialect::read_dialled(&mut request.message, &sender.trunk.config);
-        if let Some(user) = &sender.user {
-            expand(cx, user, &mut request.message);
+        // An emergency number admits a locked user, and a phone that is known only by its host. So neither a
+        // header nor a speed dial may replace that number by another.
+        let is_phones_emergency = sender.trunk.config.users
+            && cx.env.routing.table().is_emergency_invite(&sender.trunk, &received);
+        if !is_phones_emergency {
+            dialect::read_dialled(&mut request.message, &sender.trunk.config);
+            if let Some(user) = &sender.user {
+                expand(cx, user, &mut request.message);
+            }
         }
         let originator = Originator::of_sender(&sender, &request.message, None);
         tenancy::name_tenant(cx, &originator, &mut request.message);

@@ -1,9 +1,13 @@
 //! A phone that is known only by its host may make an emergency call, and only in its own name.
 
+use std::sync::Arc;
+
 use super::super::hoster::{ANONYMOUS, last_status};
 use super::super::world::Who;
 use super::stage::Stage;
 use super::{Mode, State};
+use crate::contract::Input;
+use crate::registrar::SpeedDials;
 use crate::sip::HeaderName;
 
 const EMERGENCY: &str = "sip:112@example.com";
@@ -61,5 +65,25 @@ fn an_emergency_number_gives_no_right_to_replace_a_dialog() {
         s.headers = "Replaces: other;to-tag=a;from-tag=b\n";
         s.caller_calls(EMERGENCY);
         assert_eq!(last_status(&s.w, Who::B), Some(status), "{mode:?}");
+    }
+}
+
+#[test]
+fn no_speed_dial_turns_an_emergency_number_into_an_ordinary_call() {
+    for (mode, state) in [
+        (Mode::Phone, State::CallerLocked),
+        (Mode::CachedPhone, State::NewPort),
+        (Mode::DirectoryPhone, State::DirectoryDown),
+    ] {
+        let mut s = Stage::new(mode, state);
+        let mut dials = SpeedDials::default();
+        // `translate-in` makes 112 of this code.
+        assert!(dials.insert("", "0112", "+4989777"));
+        let registrar = Arc::make_mut(&mut s.w.config).registrar.as_mut().unwrap();
+        Arc::make_mut(&mut registrar.policy).speed_dials = Arc::new(dials);
+        s.w.input(Input::Configure(s.w.config.clone()));
+        s.caller_calls("sip:0112@example.com");
+        let invite = s.carriers_invite().unwrap();
+        assert_eq!(invite.request_uri().unwrap().user(), Some("112"), "{mode:?}");
     }
 }
