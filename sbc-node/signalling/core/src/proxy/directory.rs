@@ -1,6 +1,6 @@
 //! The configuration in force, with the listeners and trunks of the proxy under their marks.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -157,6 +157,16 @@ impl Directory {
     pub(super) fn names_us(&self, uri: &UriRef<'_>) -> bool {
         self.sockets.iter().flatten().any(|socket| socket.is_named_by(uri))
             || self.config.interfaces.iter().any(|interface| has_alias(interface, uri))
+    }
+
+    /// Whether an address leads to this node, at any port. Only `advertise` and `aliases` name the addresses of
+    /// a node that listens on all of them, or is behind NAT.
+    pub(super) fn is_own_host(&self, ip: IpAddr) -> bool {
+        let is_named = |host: &Host| matches!(host, Host::Ip(own) if *own == ip);
+        self.config.interfaces.iter().any(|interface| {
+            interface.listeners.iter().any(|it| it.local.ip() == ip || is_named(&it.advertise_host))
+                || interface.aliases.iter().any(|(host, _)| is_named(host))
+        })
     }
 
     /// Whether this node listens at an address, in either mode.

@@ -152,8 +152,7 @@ fn may_relay_to(cx: &Cx<'_>, dest: &Destination) -> bool {
     if ip.is_loopback() {
         return local.ip().is_loopback() && !cx.directory.listens_at(remote);
     }
-    let mut listeners = cx.directory.config.interfaces.iter().flat_map(|it| &it.listeners);
-    !listeners.any(|listener| listener.local.ip() == ip)
+    !cx.directory.is_own_host(ip)
 }
 
 /// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the

@@ -1,5 +1,7 @@
 //! Relay by the Request-URI, and the aliases that tell the proxy's own URIs from foreign ones.
 
+use std::net::IpAddr;
+
 use sbc_core::fixtures;
 use sbc_core::net::{Host, InterfaceId, Target, Transport};
 use sbc_core::routing::{RouteMatch, RouteQuery, RouteTarget};
@@ -80,6 +82,21 @@ fn a_relay_reaches_no_group_no_link_local_address_and_no_port_of_this_node() {
     let hosts =
         ["224.0.1.75", "255.255.255.255", "0.0.0.0", "127.0.0.1", "169.254.0.7", "203.0.113.9:53"];
     for (n, host) in hosts.into_iter().enumerate() {
+        w.send(APP1, &invite(&format!("sip:bob@{host}")).numbered(n)).is("500>app1");
+    }
+}
+
+#[test]
+fn a_relay_reaches_no_port_of_an_advertised_address_or_an_alias() {
+    let mut w = world();
+    let [advertised, alias] = [90, 91].map(|n| IpAddr::from([198, 51, 100, n]));
+    w.reload(|setup| {
+        setup.interfaces[0].listeners[0].advertise_host = Host::Ip(advertised);
+        setup.interfaces[0].aliases = vec![(Host::Ip(alias), None)];
+    });
+    let own = [advertised, alias].map(|ip| Target::new(Transport::Udp, (ip, 53).into()));
+    w.names.insert("far.example", Ok(own.into()));
+    for (n, host) in ["198.51.100.90:53", "198.51.100.91:53", "far.example"].iter().enumerate() {
         w.send(APP1, &invite(&format!("sip:bob@{host}")).numbered(n)).is("500>app1");
     }
 }
