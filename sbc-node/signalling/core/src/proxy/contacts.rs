@@ -6,6 +6,7 @@
 use data_encoding::BASE64URL_NOPAD;
 
 use super::directory::Directory;
+use super::forward::without_headers;
 use super::token::concerns;
 use crate::sip::value::FromValue;
 use crate::sip::{Edit, HeaderName, Message, NameAddr, UriRef};
@@ -41,7 +42,11 @@ pub(super) fn restore(edit: &mut Edit<'_>, directory: &Directory, response: &Mes
 /// phone's Contact, so the address in To takes its place.
 pub(super) fn request_uri(request: &Message) -> Option<String> {
     let contact = phones_uri(&request.request_uri().ok()?);
-    contact.or_else(|| Some(request.to().ok()?.uri_str.to_owned()).filter(|to| is_plain_uri(to)))
+    let text = match &contact {
+        Some(contact) => contact.as_str(),
+        None => Some(request.to().ok()?.uri_str).filter(|to| is_plain_uri(to))?,
+    };
+    Some(without_headers(&UriRef::parse(text).ok()?).to_owned())
 }
 
 fn phones_uri(uri: &UriRef<'_>) -> Option<String> {

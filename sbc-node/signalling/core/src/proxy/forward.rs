@@ -147,7 +147,7 @@ fn address(
 }
 
 /// A Request-URI has no headers (RFC 3261 §19.1.1).
-fn without_headers<'a>(uri: &UriRef<'a>) -> &'a str {
+pub(super) fn without_headers<'a>(uri: &UriRef<'a>) -> &'a str {
     let text = uri.as_str();
     text.strip_suffix(uri.headers_str()).and_then(|rest| rest.strip_suffix('?')).unwrap_or(text)
 }

@@ -404,7 +404,7 @@ impl Contexts {
 
     fn response(&mut self, cx: &mut Cx<'_>, flow: Flow, response: Message) {
         if pings::is_pong(&response) {
-            return;
+            return cx.pings.answered(&response);
         }
         let response = cx.apply_inbound_rules(&flow, &response).unwrap_or(response);
         let is_cancel = concerns(&response, "CANCEL");

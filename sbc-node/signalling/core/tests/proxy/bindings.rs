@@ -92,6 +92,38 @@ fn a_phone_on_udp_is_pinged_while_it_is_registered() {
 }
 
 #[test]
+fn a_flow_that_never_responds_gets_three_pings_for_each_register() {
+    let mut w = world();
+    w.reload(|setup| setup.options().nat_ping_s = 20);
+    register(&mut w, PHONE, 1, 3_600);
+    let ping = w.wait_ms(20_000).one("OPTIONS>phone");
+    // Whoever has forged the source of the REGISTER does not see the ping.
+    w.send(PHONE, &ping.response(200).replace(ping.from_tag(), "0123456789abcdef")).is("");
+    w.wait_ms(600_000).is("OPTIONS>phone OPTIONS>phone");
+
+    register(&mut w, PHONE, 2, 3_600);
+    let ping = w.wait_ms(20_000).one("OPTIONS>phone");
+    let refusal = ping.response(405);
+    let register = Text::request("REGISTER", PHONE);
+    assert_eq!(
+        w.core.hint_at(&PHONE, refusal.0.as_bytes()),
+        w.core.hint_at(&PHONE, register.0.as_bytes())
+    );
+    w.send(PHONE, &refusal).is("");
+    assert_eq!(w.wait_ms(200_000).0.len(), 10);
+}
+
+#[test]
+fn rfc3261_19_1_1_the_headers_of_a_contact_stay_out_of_the_request_uri() {
+    let mut w = world();
+    let text = Text::request("REGISTER", PHONE).with("Contact: <sip:alice@192.168.1.6?Subject=x>");
+    let sent = w.send(PHONE, &text).one("REGISTER>app1");
+    let uri = sent.contact().expect("Contact").expect("one").uri_str;
+    let invite = w.send(APP1, &Text::request("INVITE", APP1).to(uri)).one("INVITE>phone");
+    assert_eq!(invite.request_uri_str(), "sip:alice@192.168.1.6");
+}
+
+#[test]
 fn a_refused_register_starts_no_pings() {
     let mut w = World::with(|setup| setup.options().nat_ping_s = 20);
     let sent = w.send(PHONE, &Text::request("REGISTER", PHONE)).one("REGISTER>app1");

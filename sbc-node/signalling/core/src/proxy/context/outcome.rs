@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand::Rng;
 
 use super::{Context, Manner, Search};
 use crate::contract::{AttemptCause, CdrAttempt, EndCause, EndedBy};
 use crate::proxy::cx::{Cx, Refusal};
 use crate::proxy::failure::{Failure, Verdict};
 use crate::proxy::fork::{OpenBranch, Stage};
+use crate::proxy::pings::PingTarget;
 use crate::proxy::request::Request;
 use crate::proxy::response::{granted, learn, lifetime, without_own_via};
 use crate::proxy::token::Credentials;
@@ -199,6 +201,9 @@ impl Context {
         let until = if is_removal { cx.now } else { cx.now + granted(Some(message), response) };
         let interval = Duration::from_secs(options.nat_ping_s.into());
         let registration = cx.directory.signer.ladder(message);
-        cx.pings.registered(cx.now, flow, registration, until, interval);
+        let call_id = message.header(HeaderName::CallId).unwrap_or("");
+        let hint = cx.txn.ids_ref().hints().of_call_id(call_id.as_bytes());
+        let target = PingTarget { flow: *flow, hint, tag: cx.txn.ids().rng().next_u64() };
+        cx.pings.registered(cx.now, target, registration, until, interval);
     }
 }
