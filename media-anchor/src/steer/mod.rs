@@ -22,11 +22,11 @@ use std::time::{Duration, Instant};
 
 use aya::maps::{HashMap, Map, MapData, SockMap};
 use aya::programs::SkLookup;
-use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
+use aya::{Ebpf, include_bytes_aligned};
 use parking_lot::Mutex;
 use sockets::Ports;
 
-use crate::kernel::{LoadError, refused, rejected};
+use crate::kernel::{LoadError, loader, refused, rejected};
 
 pub(crate) use sockets::{PRIORITY, RawSockets, SteeredSockets};
 
@@ -78,7 +78,7 @@ impl Steering {
             }
             _ => refused(&error),
         })?;
-        let mut ebpf = EbpfLoader::new().btf(None).load(OBJECT).map_err(|error| refused(&error))?;
+        let mut ebpf = loader().load(OBJECT).map_err(|error| refused(&error))?;
         // The loaded program keeps the maps alive.
         program(&mut ebpf)?.load().map_err(|error| rejected(PROGRAM, &error))?;
         let sockets = ebpf.take_map("sockets").ok_or(LoadError::Incomplete)?;

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use aya::include_bytes_aligned;
 use aya::maps::{Map as AyaMap, MapData, ProgramArray};
 use aya::programs::tc::{self, SchedClassifierLinkId};
 use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use aya::util::KernelVersion;
-use aya::{EbpfLoader, include_bytes_aligned};
 use hashbrown::HashMap;
 use nix::errno::Errno;
 
@@ -19,6 +19,7 @@ use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
 use super::audio::{self, AUDIO};
 use super::intake::Intakes;
 use super::load_error::{LoadError, errno_of, refused, rejected};
+use super::loader::loader;
 use super::map::Map;
 use super::ring::Ring;
 use crate::offload::{Copies, Intake};
@@ -83,9 +84,7 @@ impl Ebpf {
 }
 
 fn load(size: u32, ring: &Ring) -> Result<Loaded, LoadError> {
-    let mut ebpf = EbpfLoader::new()
-        // The program does not depend on the layout of kernel structures.
-        .btf(None)
+    let mut ebpf = loader()
         .map_max_entries("m4", size)
         .map_max_entries("m6", size)
         .load(OBJECT)

@@ -8,14 +8,15 @@ use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Instant;
 
+use aya::include_bytes_aligned;
 use aya::maps::{ArrayOfMaps, HashMap, Map, MapData, RingBuf};
 use aya::programs::{ProgramError, ProgramFd, SchedClassifier};
-use aya::{EbpfLoader, include_bytes_aligned};
 use hashbrown::HashSet;
 use parking_lot::Mutex;
 
 use super::clock::KernelClock;
 use super::load_error::{LoadError, refused, rejected};
+use super::loader::loader;
 use crate::offload::{Intake, Tuple};
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/intake.bpf.o"));
@@ -49,7 +50,7 @@ struct ThreadIntake {
 
 impl Intakes {
     pub(super) fn load(threads: usize) -> Result<(Intakes, Vec<Box<dyn Intake>>), LoadError> {
-        let mut ebpf = EbpfLoader::new().btf(None).load(OBJECT).map_err(|error| refused(&error))?;
+        let mut ebpf = loader().load(OBJECT).map_err(|error| refused(&error))?;
         let program = ebpf.program_mut(PROGRAM).ok_or(LoadError::Incomplete)?;
         let program: &mut SchedClassifier =
             program.try_into().map_err(|error: ProgramError| refused(&error))?;

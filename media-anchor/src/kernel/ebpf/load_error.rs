@@ -80,10 +80,10 @@ fn causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn
 
 #[cfg(test)]
 mod tests {
-    use aya::EbpfLoader;
     use aya::programs::SchedClassifier;
 
     use super::super::backend::{Ebpf, OBJECT, PROGRAM};
+    use super::super::loader::loader;
     use super::*;
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
                 instruction[4] = 64;
             }
         }
-        let mut ebpf = EbpfLoader::new().btf(None).load(&object).unwrap();
+        let mut ebpf = loader().load(&object).unwrap();
         let program: &mut SchedClassifier = ebpf.program_mut(PROGRAM).unwrap().try_into().unwrap();
         let error = rejected(PROGRAM, &program.load().unwrap_err()).to_string();
         assert!(error.starts_with("the kernel's verifier rejects sbc_relay: "), "{error}");

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! relay.bpf.c  the program, compiled by build.rs; common.bpf.h has what it shares with intake.bpf.c
-//! load_error.rs   the reasons why a program does not load
+//! loader.rs    the loader of all programs; load_error.rs explains why one does not load
 //! map.rs       access to the maps by bpf(2)
 //! audio.rs     the part of an element that is for RTP with audio
 //! clock.rs     the times that the program writes
@@ -19,8 +19,10 @@ mod backend;
 mod clock;
 mod intake;
 mod load_error;
+mod loader;
 mod map;
 mod ring;
 
 pub(crate) use backend::{Ebpf, PROGRAM};
 pub(crate) use load_error::{LoadError, refused, rejected};
+pub(crate) use loader::loader;
