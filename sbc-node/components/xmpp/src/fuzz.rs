@@ -100,6 +100,21 @@ mod tests {
         <subject>a&#10;b</subject><body><![CDATA[<hi>]]></body></message><iq from='j@chat.example' \
         to='sip.example' id='2' type='get'><ping xmlns='urn:xmpp:ping'/></iq>";
 
+    #[test]
+    fn no_control_character_in_a_request_makes_the_gateway_write_invalid_sip() {
+        let request = format!(
+            "SUBSCRIBE sip:j*chat.example@h SIP/2.0\r\n{HEAD}CSeq: 1 SUBSCRIBE\r\n\
+             Contact: <sip:h>\r\nEvent: presence\r\n\r\n"
+        );
+        for at in 0..request.len() {
+            for control in [0x01, 0x7f] {
+                let mut data = format!("{request}\0").into_bytes();
+                data[at] = control;
+                fuzz_xmpp(&data);
+            }
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(500))]
         #[test]

@@ -469,7 +469,8 @@ impl Message {
 
     pub fn call_id(&self) -> Result<&str, HeaderError> {
         let value = self.only(HeaderName::CallId)?;
-        if value.is_empty() || any(value.as_bytes(), |b| b <= b' ') {
+        // The writer removes control characters, so we could not repeat a Call-ID that has one.
+        if value.is_empty() || any(value.as_bytes(), |b| (b <= b' ') | (b == 0x7f)) {
             return Err(HeaderError::Bad(HeaderName::CallId, ValueError::Syntax));
         }
         Ok(value)
