@@ -84,7 +84,11 @@ impl Part {
             Part::Queue => site.add_queue(&mut new, &numbers)?,
             Part::Bot => site.add_bot(&mut new, &numbers)?,
         }
-        joined(&text, &new.first, &new.last)
+        let text = joined(&text, &new.first, &new.last)?;
+        match self {
+            Part::Tenant | Part::Bot => with_bot_in_first_tenant(text),
+            Part::Phones | Part::Queue => Ok(text),
+        }
     }
 }
 
@@ -221,7 +225,9 @@ impl<'t> Site<'t> {
             "# A voice bot. `python3 echo_bot.py` runs one that repeats what it hears.\n\
              [[trunk]]\nname = \"{BOT}\"\n\
              max-calls = 20                     # a limit protects from surprises on the bill\n\n\
-             [trunk.bot]\nurl = \"ws://127.0.0.1:8765/\"       # wss:// for a bot on another machine\n\n"
+             [trunk.bot]\nurl = \"ws://127.0.0.1:8765/\"       # wss:// for a bot on another machine\n\
+             # The caller IDs that its own calls may present.\n\
+             numbers = [\"{BOT_NUMBER}\", \"{numbers}*\"]\n\n"
         );
         let callers = [&self.pbx[..], &self.phones].concat();
         new.first += &new.route("to-bot", &callers, &dialling(BOT_NUMBER), &[BOT]);
@@ -319,6 +325,27 @@ fn with_tenant(text: &str, domains: &[&str], domain: &str) -> Result<String, Str
         let entries = document.get_mut(kind).and_then(Item::as_array_of_tables_mut);
         for entry in entries.into_iter().flat_map(|entries| entries.iter_mut()) {
             entry.entry("domain").or_insert(value(first));
+        }
+    }
+    Ok(document.to_string())
+}
+
+/// Among several tenants, the bot of [`Part::Bot`] belongs to the first, like the phones that call it. A
+/// bot without `numbers` is left to the operator, because it could start no call in a tenant.
+fn with_bot_in_first_tenant(text: String) -> Result<String, String> {
+    let table = parse(&text)?;
+    let has_tenants =
+        table.get("registrar").and_then(|it| it.get("tenants")?.as_bool()) == Some(true);
+    let bot = named(&table, "trunk", BOT).and_then(|trunk| trunk.get("bot")?.as_table());
+    let lacks_tenant =
+        bot.is_some_and(|it| !it.contains_key("tenant") && !texts(it, "numbers").is_empty());
+    let first = Site::of(&table).domains.first().copied();
+    let (Some(first), true) = (first, has_tenants && lacks_tenant) else { return Ok(text) };
+    let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
+    let trunks = document.get_mut("trunk").and_then(Item::as_array_of_tables_mut);
+    for trunk in trunks.into_iter().flat_map(|trunks| trunks.iter_mut()) {
+        if trunk.get("name").and_then(Item::as_str) == Some(BOT) {
+            trunk["bot"]["tenant"] = value(first);
         }
     }
     Ok(document.to_string())
