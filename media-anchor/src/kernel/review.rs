@@ -102,7 +102,7 @@ impl Relay {
     pub(super) fn may_fail_reverse_path(&mut self, flow: &Flow, ingress: &Device) -> bool {
         flow.arrives.src.ip().to_canonical().is_ipv4()
             && self.network.has_strict_reverse_path(ingress)
-            && self.device_to_sender(flow).is_some_and(|(device, _)| device.index != ingress.index)
+            && self.device_to_sender(flow).is_none_or(|(device, _)| device.index != ingress.index)
     }
 
     /// The device that leads back to the sender of a flow, with its MTU.

@@ -118,6 +118,10 @@ impl Net {
     pub(crate) fn new() -> Net {
         let (a, sbc, b) = (Ns::new(), Ns::new(), Ns::new());
         let net = Net { a: a.expect("ns"), sbc: sbc.expect("ns"), b: b.expect("ns") };
+        // A namespace inherits these settings from the machine.
+        for devices in ["all", "default"] {
+            net.sbc.sysctl(&format!("ipv4/conf/{devices}/rp_filter"), "0");
+        }
         net.link("sa", 1, &net.a);
         net.link("sb", 2, &net.b);
         for sysctl in ["ipv4/ip_forward", "ipv6/conf/all/forwarding"] {

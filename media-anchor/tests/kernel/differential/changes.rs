@@ -78,7 +78,7 @@ pub(super) static CHANGES: [Change; 17] = [
     ),
     change(
         "a routing rule by DSCP",
-        "ip $V rule add pref 22 to $FAR tos $EF table 2",
+        "ip $V rule add pref 22 to $FAR tos $VIDEO table 2",
         "ip $V rule del pref 22",
         None,
     ),
@@ -103,7 +103,7 @@ pub(super) static CHANGES: [Change; 17] = [
     change(
         "a small MTU behind the router",
         "router ip $V route add $FAR_HOST dev far mtu lock 1300",
-        "router ip $V route del $FAR_HOST; ip $V route flush cache",
+        "router ip $V route del $FAR_HOST; ip $V route flush cache table all",
         Some(Mtu),
     ),
     change(

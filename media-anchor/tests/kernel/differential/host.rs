@@ -24,9 +24,10 @@ use crate::netns::{Net, Ns};
 /// The lengths of the packets in a burst.
 const LENGTHS: [usize; 3] = [172, 600, 1400];
 
-const IPV4: &str = "V=-4 IP=ip IPTABLES=iptables-nft EF=0x18 PEER_A=10.1.0.2 LOCAL=10.2.0.1 \
+/// `VIDEO` is the type of service of the DSCP AF41. A routing rule of IPv4 takes only its lower bits.
+const IPV4: &str = "V=-4 IP=ip IPTABLES=iptables-nft VIDEO=0x08 PEER_A=10.1.0.2 LOCAL=10.2.0.1 \
     PUBLIC=10.2.0.9 SECOND=10.3.0.2 FAR=10.4.0.0/24 FAR_HOST=10.4.0.2";
-const IPV6: &str = "V=-6 IP=ip6 IPTABLES=ip6tables-nft EF=0xb8 PEER_A=fd01::2 LOCAL=fd02::1 \
+const IPV6: &str = "V=-6 IP=ip6 IPTABLES=ip6tables-nft VIDEO=0x88 PEER_A=fd01::2 LOCAL=fd02::1 \
     PUBLIC=fd02::9 SECOND=fd03::2 FAR=fd04::/64 FAR_HOST=fd04::2";
 
 /// `chain NAME TYPE HOOK RULES` adds a base chain in the table `NAME_`.
@@ -97,10 +98,6 @@ impl Host {
         net.b.ip(ROUTER);
         peer_b.ip(PEER_B);
         net.sbc.ip(SBC);
-        // A namespace inherits these settings from the machine.
-        for device in ["all", "sa", "sb", "sc"] {
-            net.sbc.sysctl(&format!("ipv4/conf/{device}/rp_filter"), "0");
-        }
         for family in ["ipv4", "ipv6"] {
             net.sbc.sysctl(&format!("{family}/conf/all/ignore_routes_with_linkdown"), "1");
         }
