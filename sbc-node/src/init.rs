@@ -1,7 +1,7 @@
 //! `sbc-node init`: writes a first configuration, from a template and a few answers.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, IsTerminal as _, Write};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,9 @@ use rcgen::{
     KeyPair,
 };
 use sbc_config::combine::{self, Choices, Part};
+use sbc_config::country::Country;
 use sbc_config::template::{
-    CELL, FLEET_FILE, File, Kind, Own, Question, TEMPLATES, Template, WITNESS,
+    CELL, FLEET_FILE, File, Kind, Own, Question, TEMPLATES, Template, WITNESS, fleet_shared_part,
 };
 use sbc_core::digest::Algorithm;
 use sbc_files::replace::{Access, replace_file};
@@ -52,6 +53,9 @@ pub struct Init {
     /// The domain of the tenant that --add adds; without a tenant, that of the phones.
     #[arg(long, requires = "add", value_parser = domain)]
     domain: Option<String>,
+    /// The country, such as DE or US, for the emergency numbers and the dialling prefixes.
+    #[arg(long, value_name = "CODE", value_parser = Country::named)]
+    country: Option<Country>,
     /// Replace the file if it is there already.
     #[arg(long)]
     force: bool,
@@ -90,12 +94,18 @@ pub fn run(init: &Init) -> Result<(), String> {
         let path = file.display();
         return Err(format!("{path} is there already: name another file, or add --force"));
     }
+    let mut country = init.country;
     let (template, (answers, examples)) = match template.as_deref().and_then(Template::named) {
         Some(template) => (template, suggested(template, &own)),
         None => {
             let mut input = io::stdin().lock();
             let template = choose(&mut input)?;
-            (template, (ask(template, &own, &mut input)?, Vec::new()))
+            let answers = ask(template, &own, &mut input)?;
+            // A script that pipes its answers in does not expect this question.
+            if country.is_none() && input.is_terminal() {
+                country = Some(ask_country(&mut input)?);
+            }
+            (template, (answers, Vec::new()))
         }
     };
     for named in template.files {
@@ -113,14 +123,7 @@ pub fn run(init: &Init) -> Result<(), String> {
     if template.files.contains(&File::FleetFile) && !init.force {
         check_admin_files(file)?;
     }
-    // An addition would reach only the front's file.
-    if template.files.contains(&File::FleetKey) && !add.is_empty() {
-        return Err(
-            "--add does not work with a fleet: add the sections to its configuration yourself"
-                .to_owned(),
-        );
-    }
-    let mut draft = Draft { examples, ..Draft::default() };
+    let mut draft = Draft { examples, country: country.unwrap_or_default(), ..Draft::default() };
     draft.text = draft.fill(template, &answers);
     draft.text.insert_str(0, &schema_line());
     draft.add_all(init, &own)?;
@@ -135,6 +138,9 @@ fn schema_line() -> String {
 /// Adds to a configuration that exists.
 fn extend(init: &Init, own: &Own) -> Result<(), String> {
     let shown = init.file.display();
+    if init.country.is_some() {
+        return Err("--country is for a new configuration: add --template NAME".to_owned());
+    }
     let bytes = std::fs::read(&init.file)
         .map_err(|e| format!("{shown}: {e}; --template NAME makes a new configuration"))?;
     let text = sbc_files::tables::Text::certain(bytes).map_err(|e| format!("{shown}: {e}"))?;
@@ -148,10 +154,13 @@ fn suggested(template: &Template, own: &Own) -> (Vec<String>, Vec<Example>) {
     let (mut answers, mut examples) = (Vec::new(), Vec::new());
     for (index, question) in template.questions.iter().enumerate() {
         let answer = template.fallback(index, &answers, own);
-        if answer.is_none() {
-            examples.push((question.example.to_owned(), question.text.to_owned()));
+        // The device of this machine is only a guess for the other nodes.
+        let is_example = answer.is_none() || question.kind == Kind::Device;
+        let answer = answer.unwrap_or_else(|| question.example.to_owned());
+        if is_example {
+            examples.push((answer.clone(), question.text.to_owned()));
         }
-        answers.push(answer.unwrap_or_else(|| question.example.to_owned()));
+        answers.push(answer);
     }
     (answers, examples)
 }
@@ -178,6 +187,16 @@ fn ask(template: &Template, own: &Own, input: &mut impl BufRead) -> Result<Vec<S
         answers.push(answer(question, fallback, input)?);
     }
     Ok(answers)
+}
+
+fn ask_country(input: &mut impl BufRead) -> Result<Country, String> {
+    let prompt = "Country for emergency numbers and dialling prefixes, such as DE or US: ";
+    loop {
+        match Country::named(&line(input, prompt)?) {
+            Ok(country) => return Ok(country),
+            Err(problem) => say!("{problem}"),
+        }
+    }
 }
 
 /// Asks until the answer has the right form.
@@ -223,6 +242,7 @@ struct Draft {
     /// It extends a file.
     was_there: bool,
     has_added_phones: bool,
+    country: Country,
     /// The files that it names, each with the examples of its template and their values.
     files: Vec<(File, Vec<(&'static str, String)>)>,
     /// Users with their passwords.
@@ -233,14 +253,14 @@ struct Draft {
 impl Draft {
     /// The text of a template with the answers.
     fn fill(&mut self, template: &Template, answers: &[String]) -> String {
-        let examples = template.questions.iter().map(|question| question.example);
-        let mut values: Vec<(&str, String)> = examples.zip(answers.iter().cloned()).collect();
+        let mut values = template.values(answers, &self.country);
         self.files.extend(template.files.iter().map(|file| (*file, values.clone())));
         for user in template.users {
             let password = password();
-            let ha1 = Algorithm::Md5.ha1(user.name, value_of(&values, user.realm), &password);
+            let name = value_of(&values, user.name).to_owned();
+            let ha1 = Algorithm::Md5.ha1(&name, value_of(&values, user.realm), &password);
             values.push((user.example, ha1));
-            self.logins.push((user.name.to_owned(), password));
+            self.logins.push((name, password));
         }
         template.fill(&values)
     }
@@ -320,7 +340,7 @@ impl Draft {
                 File::JoinKey => key(file, "join.key")?,
                 File::FleetKey => key(file, "fleet.key")?,
                 File::FleetFile => fleet(file, values)?,
-                File::Cell(name, nodes) => cell(file, name, nodes, values)?,
+                File::Cell(name, nodes) => cell(file, name, nodes, values, &self.text)?,
                 File::EchoBot => echo_bot(file)?,
                 File::Witness => witness(file, values)?,
             }
@@ -334,8 +354,28 @@ impl Draft {
         for (example, meaning) in self.examples.iter().filter(|(example, _)| said.insert(example)) {
             say!("  replace {example}: {meaning}");
         }
+        if !self.was_there {
+            self.describe_dial_plan();
+        }
         self.next_steps(file);
         Ok(())
+    }
+
+    fn describe_dial_plan(&self) {
+        let numbers = self.country.emergency_numbers().join(", ");
+        match self.country.code {
+            Some(code) => {
+                say!("Emergency numbers for {code}: {numbers}. Confirm them with your carrier.")
+            }
+            None => say!(
+                "No country was given, so the emergency numbers are {numbers}, and national numbers are not \
+                 normalised to E.164.\n  To set both for your country, run this command again with --force \
+                 and --country, such as --country DE."
+            ),
+        }
+        if !combine::has_emergency_route(&self.text) {
+            say!("  Emergency calls fail until you add a carrier, and a route for these numbers.");
+        }
     }
 
     fn next_steps(&self, file: &Path) {
@@ -348,11 +388,18 @@ impl Draft {
         }
         say!("  sbcctl status");
         if !self.was_there {
+            say!(
+                "  sbcctl accounts add NAME --role administer --random     # for http://127.0.0.1:8080"
+            );
             return;
         }
-        match self.text.lines().any(|line| line.starts_with("configuration = \"cluster\"")) {
-            true => say!("If the cluster runs already:\n  sbcctl config apply {shown}"),
-            false => say!("If the node runs already:\n  sbcctl config reload"),
+        let has = |start: &str| self.text.lines().any(|line| line.starts_with(start));
+        if has("[fleet]") {
+            say!("If the fleet runs already:\n  sbcctl --fleet fleet.toml config apply {shown}");
+        } else if has("configuration = \"cluster\"") && !has("apply-edits = true") {
+            say!("If the cluster runs already:\n  sbcctl config apply {shown}");
+        } else {
+            say!("If the node runs already:\n  sbcctl config reload");
         }
     }
 }
@@ -410,19 +457,20 @@ fn cell_file(config: &Path, name: &str) -> PathBuf {
     config.with_file_name(format!("cell-{name}.toml"))
 }
 
-/// Writes the configuration of a cell beside that of the front.
+/// Writes the configuration of a cell beside `config`, the file of the front, whose text is `front`.
 fn cell(
     config: &Path,
     name: &str,
     nodes: &[&str],
     values: &[(&str, String)],
+    front: &str,
 ) -> Result<(), String> {
     let seeds: Vec<&str> = nodes.iter().map(|it| value_of(values, it)).collect();
     let mut values = values.to_vec();
     values.extend([("@cell", name.to_owned()), ("@seeds", seeds.join("\", \""))]);
     key(config, &format!("join-{name}.key"))?;
     let path = cell_file(config, name);
-    create(&path, &(schema_line() + &CELL.fill(&values)))?;
+    create(&path, &(schema_line() + &CELL.fill(&values) + fleet_shared_part(front)))?;
     say!("{}: written; in that cell, it takes the place of sbc.toml", path.display());
     Ok(())
 }

@@ -39,6 +39,7 @@ use crate::component::Components;
 use crate::guard::Border;
 use crate::history::History;
 use crate::in_force::InForce;
+use crate::missing::MissingSection;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
 use crate::recordings::Recordings;
@@ -238,7 +239,7 @@ impl Context {
     /// The node has no cluster.
     pub fn cluster_rows(&self) -> Result<&Arc<ClusterRows>, Status> {
         self.rows.as_ref().ok_or_else(|| {
-            Status::failed_precondition(
+            MissingSection::Cluster.refusal(
                 "the cluster keeps numbers and blocked callers: add [cluster] to the node's file, \
                  which makes a cluster of one",
             )

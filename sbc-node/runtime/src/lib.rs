@@ -35,6 +35,7 @@ pub mod lines;
 pub mod media;
 mod member_requests;
 pub mod membership;
+pub mod missing;
 pub mod monitor;
 pub mod names;
 pub mod numbers;

@@ -145,6 +145,10 @@ impl OperatorDigest {
         }
         OperatorDigest(digest.finalize().into())
     }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 /// The node's file, and what else a load of it needs.

@@ -283,6 +283,7 @@ fn node(cx: &mut Context<'_>, node: &raw::Node) -> NodeConfig {
         name: node.name.as_deref().unwrap_or(cx.surroundings.hostname).into(),
         shards: cx.bounded(node.shards.as_ref(), cores, 1..=MAX_SHARDS),
         configuration: node.configuration.as_ref().map_or(Origin::File, |c| *c.get_ref()),
+        apply_edits: node.apply_edits,
         proxy_key_file: node.proxy_key_file.as_ref().map(|file| cx.path(file.get_ref())),
         drain_time: node.drain_time.map_or(Duration::from_secs(30), |s| s.0),
         prompt_drain_time: node.drain_time.map_or(Duration::ZERO, |s| s.0),

@@ -1,7 +1,9 @@
 //! Converts the guard's part of the file: pike, bans, access lists, rate limits, scanners, fraud,
 //! overload.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -291,14 +293,36 @@ pub(super) fn named_zone(cx: &mut Context<'_>, name: &Spanned<String>) -> Zone {
         None if text.is_empty() || text.starts_with('/') || !text.chars().all(plain) => {
             Err("want a name as Europe/Berlin, or +HH:MM".to_owned())
         }
-        None => std::fs::read(std::path::Path::new(ZONES).join(text))
-            .map_err(|e| format!("{ZONES}/{text}: {e}"))
-            .and_then(|bytes| Zone::file(&bytes).map_err(|e| e.to_string())),
+        None => match std::fs::read(Path::new(ZONES).join(text)) {
+            Ok(bytes) => Zone::file(&bytes).map_err(|e| e.to_string()),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(unknown_zone(Path::new(ZONES), text))
+            }
+            Err(error) => Err(format!("{ZONES}/{text}: {error}")),
+        },
     };
     made.unwrap_or_else(|reason| {
         cx.problem(name.span(), format!("time-zone \"{text}\": {reason}"));
         Zone::default()
     })
+}
+
+/// The advice for a zone that the folder `zones` lacks.
+fn unknown_zone(zones: &Path, name: &str) -> String {
+    if !zones.is_dir() {
+        return format!("{} is missing: install the package tzdata", zones.display());
+    }
+    let mut found = PathBuf::new();
+    for part in name.split('/') {
+        let entries = std::fs::read_dir(zones.join(&found)).into_iter().flatten().flatten();
+        match entries.map(|entry| entry.file_name()).find(|it| it.eq_ignore_ascii_case(part)) {
+            Some(spelled) => found.push(spelled),
+            None => {
+                return "no such zone: write a name such as Europe/Berlin, or +HH:MM".to_owned();
+            }
+        }
+    }
+    format!("names of zones are case-sensitive: write \"{}\"", found.display())
 }
 
 /// Limits of calls by caller and by called number (`[[admission.limit]]`).
@@ -560,4 +584,19 @@ pub(super) fn overload(cx: &mut Context<'_>, raw: &raw::Overload) -> OverloadCon
         cx.problem(span, "overload.cpu-low and cpu-high are shares from 0 to 1, low first");
     }
     config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_in_the_wrong_case_gets_its_spelling() {
+        let zones = tempfile::tempdir().unwrap();
+        std::fs::create_dir(zones.path().join("Europe")).unwrap();
+        std::fs::write(zones.path().join("Europe/Berlin"), "").unwrap();
+        assert!(unknown_zone(zones.path(), "europe/berlin").ends_with("write \"Europe/Berlin\""));
+        assert!(unknown_zone(zones.path(), "Europe/Bonn").starts_with("no such zone"));
+        assert!(unknown_zone(&zones.path().join("none"), "UTC").contains("tzdata"));
+    }
 }

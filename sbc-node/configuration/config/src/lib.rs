@@ -19,6 +19,7 @@ mod conceal;
 mod console;
 mod control;
 mod convert;
+pub mod country;
 mod decks;
 mod dialect;
 mod diff;
@@ -422,6 +423,8 @@ pub struct NodeConfig {
     /// The time for which calls may go on after SIGINT, if no other node takes the new ones.
     pub prompt_drain_time: Duration,
     pub configuration: Origin,
+    /// A reload makes the next version from an edit of the file's shared sections.
+    pub apply_edits: bool,
     /// See [`Config::proxy_key_file`].
     proxy_key_file: Option<PathBuf>,
 }

@@ -96,6 +96,9 @@ pub(super) struct Node {
     /// `"cluster"`: the cluster keeps the shared sections as versions, and this file only the
     /// [machine's part](#keys-that-stay-with-the-machine). Needs `[cluster]`. Default: `"file"`.
     pub(super) configuration: Option<Spanned<Origin>>,
+    /// With `configuration = "cluster"`: a reload or a start makes the next version from an
+    /// [edit of this file's shared sections](changes.md#editing-the-nodes-file).
+    pub(super) apply_edits: bool,
     /// Without `[cluster]`: the file with [the key of the proxy](proxy.md#restarts-and-clusters), 64 hexadecimal
     /// digits. The node writes it if it is missing. Default: `/var/lib/sbc/proxy.key`, or beside
     /// `admin.socket` if that is not in `/run`.

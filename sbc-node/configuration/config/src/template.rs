@@ -1,11 +1,30 @@
 //! Configurations to start from, for `sbc-node init`.
 //!
 //! Each template is a whole configuration with example values. A question names the example value
-//! that its answer replaces, wherever that stands in the file, comments included.
+//! that its answer replaces, wherever that stands in the file, comments included. The templates share
+//! the sections of the standard installation (`standard.toml`), and get their dial plan from a [`Country`].
 
 use std::net::Ipv4Addr;
 
+use super::country::Country;
 use super::value::{Advertise, FromText, PeerText};
+
+/// The extensions of the two phones, as the templates write them.
+const EXTENSIONS: [&str; 2] = ["101", "102"];
+
+/// The text of a template for a cluster, with the standard sections.
+macro_rules! clustered {
+    ($file:literal) => {
+        concat!(include_str!($file), "\n", include_str!("template/standard.toml"))
+    };
+}
+
+/// The text of a template for one node, with the standard sections.
+macro_rules! single {
+    ($file:literal) => {
+        concat!(clustered!($file), "\n", include_str!("template/single.toml"))
+    };
+}
 
 /// A configuration to start from.
 pub struct Template {
@@ -76,6 +95,7 @@ pub enum File {
 
 /// A user of the registrar.
 pub struct User {
+    /// The example that its extension replaces.
     pub name: &'static str,
     /// The HA1 in the template, which that of the new password replaces.
     pub example: &'static str,
@@ -145,8 +165,16 @@ const PHONES_NAME: Question = Question {
     fallback: Fallback::Earlier(1),
 };
 const PHONES: &[User] = &[
-    User { name: "101", example: "00000000000000000000000000000101", realm: "sip.example.com" },
-    User { name: "102", example: "00000000000000000000000000000102", realm: "sip.example.com" },
+    User {
+        name: EXTENSIONS[0],
+        example: "00000000000000000000000000000101",
+        realm: "sip.example.com",
+    },
+    User {
+        name: EXTENSIONS[1],
+        example: "00000000000000000000000000000102",
+        realm: "sip.example.com",
+    },
 ];
 
 /// A template for a cloud platform, which is reached by TLS.
@@ -165,7 +193,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "office",
         about: "a provider that wants a registration, a PBX and phones",
-        text: include_str!("template/office.toml"),
+        text: single!("template/office.toml"),
         questions: &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -197,7 +225,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "carriers",
         about: "a PBX and two carriers",
-        text: include_str!("template/carriers.toml"),
+        text: single!("template/carriers.toml"),
         questions: &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -212,7 +240,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "phones",
         about: "phones that register here and call each other",
-        text: include_str!("template/phones.toml"),
+        text: single!("template/phones.toml"),
         questions: &[OWN_ADDRESS, PUBLIC_ADDRESS, PHONES_NAME],
         users: PHONES,
         files: &[],
@@ -220,13 +248,13 @@ pub const TEMPLATES: &[Template] = &[
     platform(
         "teams",
         "Microsoft Teams (Direct Routing) and a PBX",
-        include_str!("template/teams.toml"),
+        single!("template/teams.toml"),
         &[OWN_ADDRESS, PUBLIC_ADDRESS, NAME, INSIDE_ADDRESS, PBX],
     ),
     platform(
         "twilio",
         "Twilio Elastic SIP Trunking and a PBX",
-        include_str!("template/twilio.toml"),
+        single!("template/twilio.toml"),
         &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -243,7 +271,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "asterisk",
         about: "Asterisk and a carrier",
-        text: include_str!("template/asterisk.toml"),
+        text: single!("template/asterisk.toml"),
         questions: &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -257,7 +285,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "cluster",
         about: "three nodes between a PBX and a carrier",
-        text: include_str!("template/cluster.toml"),
+        text: clustered!("template/cluster.toml"),
         questions: &[
             DEVICE,
             FIRST_NODE,
@@ -272,13 +300,13 @@ pub const TEMPLATES: &[Template] = &[
     platform(
         "google-voice",
         "Google Voice (SIP Link) and a PBX",
-        include_str!("template/google-voice.toml"),
+        single!("template/google-voice.toml"),
         &[OWN_ADDRESS, PUBLIC_ADDRESS, NAME, INSIDE_ADDRESS, PBX],
     ),
     platform(
         "zoom",
         "Zoom Phone (BYOC) and a PBX",
-        include_str!("template/zoom.toml"),
+        single!("template/zoom.toml"),
         &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -295,7 +323,7 @@ pub const TEMPLATES: &[Template] = &[
     platform(
         "webex",
         "Webex Calling and a PBX",
-        include_str!("template/webex.toml"),
+        single!("template/webex.toml"),
         &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
@@ -312,13 +340,13 @@ pub const TEMPLATES: &[Template] = &[
     platform(
         "telnyx",
         "Telnyx and a PBX",
-        include_str!("template/telnyx.toml"),
+        single!("template/telnyx.toml"),
         &[OWN_ADDRESS, PUBLIC_ADDRESS, NAME, INSIDE_ADDRESS, PBX],
     ),
     Template {
         name: "bot",
         about: "a carrier and a voice bot",
-        text: include_str!("template/bot.toml"),
+        text: single!("template/bot.toml"),
         questions: &[OWN_ADDRESS, PUBLIC_ADDRESS, CARRIER],
         users: &[],
         files: &[File::EchoBot],
@@ -326,7 +354,7 @@ pub const TEMPLATES: &[Template] = &[
     Template {
         name: "pair",
         about: "two nodes between a PBX and a carrier, and a witness",
-        text: include_str!("template/pair.toml"),
+        text: clustered!("template/pair.toml"),
         questions: &[
             DEVICE,
             FIRST_NODE,
@@ -387,15 +415,21 @@ pub const WITNESS: Template = Template {
     files: &[],
 };
 
-/// The further files of the template `fleet`. They take its answers, and values for `@cell` and `@seeds`.
+/// The end of a front's file that its cells have too, with all additions.
+pub fn fleet_shared_part(front: &str) -> &str {
+    let first_line = include_str!("template/fleet.toml").lines().next().unwrap_or_default();
+    front.find(first_line).map_or("", |at| &front[at..])
+}
+
+/// The file of a cell up to [`fleet_shared_part`]. It takes the answers of the template `fleet`, and values for
+/// `@cell` and `@seeds`.
 /// All files begin with the same comment, because it is a part of the shared document.
 pub const CELL: Template = Template {
     name: "cell",
     about: "a cell of a fleet",
     text: concat!(
         include_str!("template/fleet-head.toml"),
-        include_str!("template/fleet-cell.toml"),
-        include_str!("template/fleet.toml")
+        include_str!("template/fleet-cell.toml")
     ),
     ..WITNESS
 };
@@ -430,6 +464,26 @@ impl Template {
         }
     }
 
+    /// Each example of the template with its value: the answers, and the dial plan of the country.
+    pub fn values(&self, answers: &[String], country: &Country) -> Vec<(&'static str, String)> {
+        let examples = self.questions.iter().map(|question| question.example);
+        let mut values: Vec<_> = examples.zip(answers.iter().cloned()).collect();
+        // The cluster listens on the inside. A template without an inside has only one address.
+        let own = values.iter().find(|(example, _)| *example == OWN_ADDRESS.example).cloned();
+        let has_inside = values.iter().any(|(example, _)| *example == INSIDE_ADDRESS.example);
+        if let (Some((_, address)), false) = (own, has_inside) {
+            values.push((INSIDE_ADDRESS.example, address));
+        }
+        let emergency = country.emergency_numbers();
+        values.push(("# @dial-plan\n", country.sections()));
+        values.push(("112|911", emergency.join("|")));
+        if !self.users.is_empty() {
+            let extensions = free_extensions(1, |number| emergency.contains(&number));
+            values.extend(EXTENSIONS.into_iter().zip(extensions));
+        }
+        values
+    }
+
     /// The configuration with these values instead of the examples. Each pair is an example and
     /// its value.
     pub fn fill(&self, values: &[(&str, impl AsRef<str>)]) -> String {
@@ -448,6 +502,13 @@ impl Template {
         out.push_str(rest);
         out
     }
+}
+
+/// Two extensions such as 101 and 102, from the first hundred since `hundred` in which neither is taken.
+pub(crate) fn free_extensions(hundred: u32, is_taken: impl Fn(&str) -> bool) -> [String; 2] {
+    // Steps of two keep the odd hundreds for the first domain, and the even ones for tenants.
+    let pairs = (hundred..).step_by(2).map(|at| [format!("{at}01"), format!("{at}02")]);
+    pairs.take(100).find(|pair| !pair.iter().any(|it| is_taken(it))).unwrap_or_default()
 }
 
 impl Kind {

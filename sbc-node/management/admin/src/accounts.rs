@@ -8,6 +8,7 @@ use sbc_console::{Rights, UnknownRole};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::accounts_server::Accounts;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use sbc_store::items::{ClusterItems, ItemError};
 use sbc_store::table::text_row;
 use sha2::{Digest as _, Sha256};
@@ -39,8 +40,9 @@ pub fn of_cluster(context: &Context) -> Vec<Account> {
 }
 
 fn items(context: &Context) -> Result<&ClusterItems, Status> {
-    let alone = "the node has no cluster: `sbc-node account` maintains its file of accounts";
-    let cluster = context.cluster.as_deref().ok_or_else(|| Status::failed_precondition(alone))?;
+    let alone = "this node has no [cluster] section, so it has accounts only in the file of `sbc-node account`";
+    let cluster =
+        context.cluster.as_deref().ok_or_else(|| MissingSection::Cluster.refusal(alone))?;
     Ok(&cluster.items)
 }
 

@@ -9,6 +9,7 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_server::Backup;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions};
 use sbc_store::backup::{self, Remaining, Restore, RestoreRefusal, State};
@@ -36,7 +37,7 @@ service! {
 }
 
 fn cluster(context: &Context) -> Result<&Arc<Replication>, Status> {
-    let missing = || Status::failed_precondition("this node has no [cluster] section");
+    let missing = || MissingSection::Cluster.refusal("this node has no [cluster] section");
     context.cluster.as_ref().ok_or_else(missing)
 }
 

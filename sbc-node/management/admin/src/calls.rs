@@ -18,6 +18,7 @@ use sbc_proto::words::CallAction;
 use sbc_runtime::Context;
 use sbc_runtime::audit::ChangeOutcome;
 use sbc_runtime::history::events;
+use sbc_runtime::missing::MissingSection;
 use sbc_store::cdr_search::CdrSearchResult;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -208,6 +209,11 @@ pub(crate) async fn show(
     let names = peers::names(&context);
     let legs = legs.into_iter().filter_map(|(side, l)| Some(convert::leg(&names, side, l?)));
     let unheard_sides = convert::unheard_sides(&call, &streams);
+    // A cluster of one commits its calls too, but no other node could take them over.
+    let has_others = context
+        .cluster
+        .as_ref()
+        .is_some_and(|it| !sbc_store::members::others(&it.handle).is_empty());
     Ok(pb::ShowCallReply {
         summary: Some(pb::CallSummary {
             unheard_sides,
@@ -215,7 +221,7 @@ pub(crate) async fn show(
         }),
         legs: legs.collect(),
         streams: convert::streams(&streams),
-        protected: call.replicated,
+        protected: call.replicated && has_others,
         recording: call.recording.as_str().to_owned(),
     })
 }
@@ -310,7 +316,7 @@ pub(crate) async fn start(
     let id = answer.map_err(|why| match why {
         NotDialled::UnknownUser => Status::not_found(why.to_string()),
         NotDialled::Target | NotDialled::Ambiguous(_) => Status::invalid_argument(why.to_string()),
-        NotDialled::NoRegistrar => Status::failed_precondition(why.to_string()),
+        NotDialled::NoRegistrar => MissingSection::Registrar.refusal(why.to_string()),
         NotDialled::Locked => Status::permission_denied(why.to_string()),
         NotDialled::Full => Status::resource_exhausted(why.to_string()),
     })?;

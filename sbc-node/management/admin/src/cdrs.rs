@@ -7,6 +7,7 @@ use sbc_cdrs::Archive;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cdrs_server::Cdrs;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -28,7 +29,7 @@ service! {
 /// The error is a phrase that follows the node's name.
 fn archive(context: &Context) -> Result<&Arc<Archive>, Status> {
     let missing =
-        || Status::failed_precondition("keeps no CDRs: set file in [cdr] to a regular file");
+        || MissingSection::CdrFile.refusal("keeps no CDRs: set file in [cdr] to a regular file");
     context.archive.as_ref().ok_or_else(missing)
 }
 

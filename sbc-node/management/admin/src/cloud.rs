@@ -13,6 +13,7 @@ use sbc_core::routing::Peer;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use sbc_store::cloud::{CHECK_WITHIN, report_of};
 use sbc_store::members::{self, Member};
 use tonic::Status;
@@ -48,7 +49,7 @@ pub(crate) async fn check_cloud(
     request: pb::CheckCloudRequest,
 ) -> Result<pb::CheckCloudReply, Status> {
     let Some(cluster) = &context.cluster else {
-        return Err(Status::failed_precondition("this node has no [cluster] section"));
+        return Err(MissingSection::Cluster.refusal("this node has no [cluster] section"));
     };
     let others = members::others(&cluster.handle).into_iter().map(|member| {
         let node = cluster.handle.read(|tables| tables.node(member.id).cloned());

@@ -10,6 +10,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_server::Cluster;
 use sbc_proto::words::MemberRole;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -44,7 +45,7 @@ service! {
 fn handle(context: &Context) -> Result<&Handle, Status> {
     match &context.cluster {
         Some(cluster) => Ok(&cluster.handle),
-        None => Err(Status::failed_precondition("this node has no [cluster] section")),
+        None => Err(MissingSection::Cluster.refusal("this node has no [cluster] section")),
     }
 }
 

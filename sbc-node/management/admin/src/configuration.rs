@@ -47,7 +47,7 @@ async fn load(
     let work = move || {
         let running = context.running.load_full();
         let mut config = if path.is_empty() && text.is_empty() {
-            context.follower.read_file(&running, &config::read(&running.path)?)?.0
+            context.follower.preview_reload(&running, &config::read(&running.path)?)?
         } else {
             let path = if path.is_empty() { running.path.clone() } else { PathBuf::from(path) };
             let text = if text.is_empty() { config::read(&path)? } else { text };

@@ -12,6 +12,7 @@ use sbc_proto::admin::v1::history_server::History;
 use sbc_record::CallRecord;
 use sbc_record::peers::WAITING_ROOM_TRUNK;
 use sbc_record::story::{self, Finding, RegistrationEnd};
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::{Context, history};
 use sbc_store::members::{self, Member};
 use serde::Deserialize;
@@ -117,7 +118,9 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
         match own {
             Ok(reply) => replies.push(reply),
             Err(status) if replies.is_empty() && context.history.is_none() => {
-                return Err(Status::new(status.code(), format!("this node {}", status.message())));
+                return Err(
+                    MissingSection::History.refusal(format!("this node {}", status.message()))
+                );
             }
             Err(status) if replies.is_empty() => return Err(status),
             Err(status) => {
@@ -187,7 +190,7 @@ pub(crate) fn kept(context: &Context) -> Result<&history::History, Status> {
     let history = context.history.as_ref();
     history.ok_or_else(|| {
         // The overview of the console recognises the first three words.
-        Status::failed_precondition("keeps no history: its configuration has no [history]")
+        MissingSection::History.refusal("keeps no history: its configuration has no [history]")
     })
 }
 

@@ -12,6 +12,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::registrations_server::Registrations;
 use sbc_runtime::Context;
 use sbc_runtime::audit::ChangeOutcome;
+use sbc_runtime::missing::MissingSection;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -326,7 +327,7 @@ pub(crate) async fn set_waiting(
 ) -> Result<pb::SetWaitingReply, Status> {
     let pb::SetWaitingRequest { aor, new, old } = request;
     if context.running.load().config.presence.is_none() {
-        return Err(Status::failed_precondition("the configuration has no [presence]"));
+        return Err(MissingSection::Presence.refusal("the configuration has no [presence]"));
     }
     let found: Arc<[String]> = match &*addresses(&context, &with_tenant(&context, &aor)?) {
         [one] => Arc::from([one.clone()]),

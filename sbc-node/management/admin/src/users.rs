@@ -15,6 +15,7 @@ use sbc_policy::users::Source;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use sbc_runtime::audit::ChangeOutcome;
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::{Context, UserChange, UsersError, audit, names};
 use sbc_store::journal::{Authorship, Step, Subject};
 use sbc_store::users::settings_out;
@@ -115,9 +116,9 @@ pub(crate) fn status(error: &UsersError) -> Status {
         UsersError::Edit(EditError::Bad(_)) | UsersError::Ambiguous(_) => {
             Status::invalid_argument(error.to_string())
         }
-        UsersError::NoRegistrar | UsersError::NoFile | UsersError::Fixed(_) => {
-            Status::failed_precondition(error.to_string())
-        }
+        UsersError::NoRegistrar => MissingSection::Registrar.refusal(error.to_string()),
+        UsersError::NoFile => MissingSection::Cluster.refusal(error.to_string()),
+        UsersError::Fixed(_) => Status::failed_precondition(error.to_string()),
         UsersError::Unknown(_) => Status::not_found(error.to_string()),
         UsersError::Full(_) => Status::resource_exhausted(error.to_string()),
         UsersError::Shared(_) => Status::unavailable(error.to_string()),

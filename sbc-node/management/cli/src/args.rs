@@ -17,34 +17,37 @@ use super::registrations::Registrations;
 use super::users::Users;
 use clap::{Parser, Subcommand, ValueEnum};
 
+/// The heading that keeps these options apart from those of a command.
+const GLOBAL: &str = "Global options";
+
 /// Inspect and control a running sbc-node.
 #[derive(Parser)]
 #[command(name = "sbcctl", version)]
 pub(crate) struct Args {
     /// The node's management socket.
-    #[arg(long, global = true, env = "SBC_SOCKET", default_value = "/run/sbc/admin.sock")]
+    #[arg(long, global = true, env = "SBC_SOCKET", default_value = "/run/sbc/admin.sock", help_heading = GLOBAL)]
     pub(super) socket: PathBuf,
     /// A remote node instead: https://HOST:PORT.
-    #[arg(long, global = true, requires_all = ["ca", "cert", "key"])]
+    #[arg(long, global = true, requires_all = ["ca", "cert", "key"], help_heading = GLOBAL)]
     pub(super) endpoint: Option<String>,
     /// Authority that signed the node's certificate (PEM).
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) ca: Option<PathBuf>,
     /// Our certificate (PEM).
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) cert: Option<PathBuf>,
     /// Our private key (PEM).
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) key: Option<PathBuf>,
     /// The name in the node's certificate, if that is not the host of --endpoint.
-    #[arg(long, global = true, value_name = "NAME", requires = "endpoint")]
+    #[arg(long, global = true, value_name = "NAME", requires = "endpoint", help_heading = GLOBAL)]
     pub(super) server_name: Option<String>,
     /// All clusters that this file lists instead: their status, calls and registrations, changes
     /// of their configuration, provisioning, and `cell`.
-    #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint", help_heading = GLOBAL)]
     pub(super) fleet: Option<PathBuf>,
     /// Tables for people, JSON for scripts.
-    #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]
+    #[arg(long, short, global = true, value_enum, default_value_t = Format::Table, help_heading = GLOBAL)]
     pub(super) output: Format,
     #[command(subcommand)]
     pub(super) command: Command,

@@ -31,8 +31,17 @@ pub(super) async fn run(channel: Channel, id: &str, json: bool) -> Done {
 
 /// Explains a call, and shows the messages that the history has kept.
 pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bool) -> Done {
-    let past = past_call(channel.clone(), id).await?;
-    let past = with_record(channel, id, past).await?;
+    let past = match past_call(channel.clone(), id).await {
+        Ok(past) => with_record(channel, id, past).await?,
+        Err(failure) => {
+            // Without a history there is no ladder, but the CDR still explains the call.
+            if !json && let Ok(past) = with_record(channel, id, pb::PastCallReply::default()).await
+            {
+                show(&past, false)?;
+            }
+            return Err(failure);
+        }
+    };
     if json {
         let mut reply = serde_json::json!(past);
         reply["ladder"] = past.ladder.iter().map(ladder::json).collect();

@@ -49,6 +49,7 @@ mod versions;
 use std::process::ExitCode;
 
 use clap::Parser;
+use sbc_base::printable;
 
 use args::Args;
 
@@ -56,6 +57,8 @@ use args::Args;
 const EXIT_REFUSED: u8 = 1;
 /// No connection to the node.
 const EXIT_UNREACHABLE: u8 = 3;
+/// The metadata in which a node sends the lines that its configuration lacks for a command.
+const ADVICE_KEY: &str = "sbc-advice-bin";
 
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +90,12 @@ impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
         // Only client-side errors have a source: a connection was refused or cut off.
         let ours = std::error::Error::source(&status).is_some();
-        let message = sbc_base::printable::line(status.message()).into_owned();
+        let mut message = printable::line(status.message()).into_owned();
+        let advice = status.metadata().get_bin(ADVICE_KEY).and_then(|it| it.to_bytes().ok());
+        for line in String::from_utf8_lossy(&advice.unwrap_or_default()).lines() {
+            message.push('\n');
+            message.push_str(&printable::line(line));
+        }
         match status.code() {
             _ if ours => Failure::Unreachable(message),
             tonic::Code::Unavailable => Failure::Unavailable(message),

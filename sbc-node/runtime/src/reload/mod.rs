@@ -1,6 +1,7 @@
 //! Reloads the node's file. `prepare.rs` builds and activates what it says.
 
 mod cluster;
+mod edit;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +15,12 @@ use sbc_config::Problem;
 use sbc_store::rows::ClusterRows;
 
 use crate::assembly::Assembly;
-use crate::audit::{Actor, AuditLog, Change, ChangeOutcome, Via};
+use crate::audit::{self, Actor, AuditLog, Change, ChangeOutcome, Via};
 use crate::component::Component;
 use crate::prepare::{Loader, on_own_thread, refused};
-use crate::versions::Follower;
+use crate::versions::file_edit::note_if_in_force;
 use crate::versions::queue::ChangeQueue;
+use crate::versions::{EditedSections, Follower};
 use crate::{names, numbers};
 
 /// The result of a reload.
@@ -78,6 +80,7 @@ impl Source for Reloader {
 pub struct Reloader {
     loader: Arc<Loader>,
     follower: Arc<Follower>,
+    changes: Arc<ChangeQueue>,
     rows: Option<Arc<ClusterRows>>,
     audit: Arc<AuditLog>,
     counts: Reloads,
@@ -94,8 +97,17 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let follower = node.add_with_metrics(follower);
     let (counts, refusal) = Default::default();
     let (rows, audit) = (node.find(), node.get()?);
-    node.add_with_metrics(Reloader { loader, follower, rows, audit, counts, refusal });
     let changes = Arc::new(ChangeQueue::default());
+    let queue = Arc::clone(&changes);
+    node.add_with_metrics(Reloader {
+        loader,
+        follower,
+        changes: queue,
+        rows,
+        audit,
+        counts,
+        refusal,
+    });
     if node.member.is_some() {
         node.metrics.register(Arc::clone(&changes));
     }
@@ -106,6 +118,9 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 impl Component for Reloader {
     fn start(self: Arc<Self>) {
         if let Some(cluster) = self.loader.cluster.clone() {
+            if self.loader.running.load().config.node.apply_edits {
+                tokio::spawn(Arc::clone(&self).apply_edit_at_start(Arc::clone(&cluster)));
+            }
             tokio::spawn(supervised("reloads", self.follow_requests(cluster)));
         }
     }
@@ -120,9 +135,9 @@ impl Component for Reloader {
 impl Reloader {
     /// Reloads for somebody who has not come through the API, and so also logs and audits the result.
     pub async fn reload_for(self: &Arc<Self>, via: Via, account: String) -> ReloadResult {
-        let result = self.reload().await;
-        result.log();
         let actor = Actor { via, account: Some(account), source: String::new() };
+        let result = audit::on_behalf_of(&actor, self.reload()).await;
+        result.log();
         let change = Change { actor, action: "config.reload".to_owned(), subject: String::new() };
         let outcome = match result.applied {
             true => ChangeOutcome::Done,
@@ -139,7 +154,7 @@ impl Reloader {
     pub async fn reload(self: &Arc<Self>) -> ReloadResult {
         self.loader.users.prepare_owners().await;
         // A task of its own, because an activation must not end half way when the caller goes.
-        let applied = tokio::spawn(Arc::clone(self).read_and_apply()).await;
+        let applied = tokio::spawn(Arc::clone(self).read_and_apply(audit::author())).await;
         let outcome = match applied.unwrap_or_else(|error| Err(refused(error))) {
             Ok(changes) => ReloadResult { applied: true, problems: Vec::new(), changes },
             Err(problems) => ReloadResult { problems, ..ReloadResult::default() },
@@ -154,12 +169,31 @@ impl Reloader {
         outcome
     }
 
-    async fn read_and_apply(self: Arc<Self>) -> Result<Vec<String>, Vec<Problem>> {
+    async fn read_and_apply(self: Arc<Self>, author: String) -> Result<Vec<String>, Vec<Problem>> {
+        let Some(edit) = self.checked_edit().await? else {
+            return self.load_file(EditedSections::Refuse).await;
+        };
+        // A new trunk may need a new interface, whereas an interface can go only after its trunks.
+        let mut changes = Vec::new();
+        if edit.needs_machine_part {
+            changes.extend(self.load_file(EditedSections::Ignore).await?);
+        }
+        changes.extend(self.commit_edit(edit, author).await?);
+        changes.extend(self.load_file(EditedSections::Ignore).await?);
+        Ok(changes)
+    }
+
+    /// Puts the file in force, without its shared sections if the node runs a version.
+    async fn load_file(
+        self: &Arc<Self>,
+        edited: EditedSections,
+    ) -> Result<Vec<String>, Vec<Problem>> {
         let one_at_a_time = self.loader.running.lock().await;
-        let own = Arc::clone(&self);
+        let own = Arc::clone(self);
         let prepared = on_own_thread(move || {
             let running = own.loader.running.load_full();
-            let (new, sources) = own.follower.read_file(&running, &config::read(&running.path)?)?;
+            let text = config::read(&running.path)?;
+            let (new, sources) = own.follower.read_file(&running, &text, edited)?;
             let mistakes = sources.new_mistakes(&new, &running.config);
             if !mistakes.is_empty() {
                 return Err(mistakes);
@@ -171,7 +205,7 @@ impl Reloader {
             names::check_config(&running, &new).map_err(|taken| refused(taken.to_string()))?;
             let prepared = own.loader.prepare(running, new)?;
             let mut changes = prepared.changes.clone();
-            if sources.ignores_sections() {
+            if edited == EditedSections::Refuse && sources.ignores_sections() {
                 changes.push("the file's shared sections are not in force".to_owned());
             }
             Ok((prepared, sources, changes))
@@ -181,6 +215,11 @@ impl Reloader {
         drop(one_at_a_time);
         // A node that has just been turned to the cluster's configuration seeds the first version.
         self.follower.catch_up().await;
+        let running = self.loader.running.load_full();
+        let noted = on_own_thread(move || note_if_in_force(&running).map_err(refused)).await;
+        if let Err(problems) = noted {
+            tracing::warn!(?problems, "the next edit of the file may need `sbcctl config apply`");
+        }
         Ok(changes)
     }
 }

@@ -34,7 +34,7 @@ const REBUILD_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub enum UsersError {
     #[error("nobody registers here: there is no [registrar]")]
     NoRegistrar,
-    #[error("the configuration has no users-file")]
+    #[error("users need a [cluster] or a users-file in which they can be stored")]
     NoFile,
     #[error("there is no user \"{0}\"")]
     Unknown(String),

@@ -8,6 +8,7 @@ use sbc_config::{Config, Document, Problem, documents};
 use sbc_versions::Bundle;
 
 use super::Follower;
+use super::file_edit::is_noted;
 use crate::in_force::Running;
 use crate::prepare::refused;
 use crate::sources::{FileSections, NodeFile, Shared, Sources, bundle_of, follows_cluster};
@@ -15,15 +16,32 @@ use crate::sources::{FileSections, NodeFile, Shared, Sources, bundle_of, follows
 /// The most keys that a refusal names.
 const PLACES_MAX: usize = 3;
 
+/// The treatment of a file whose shared sections were edited.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EditedSections {
+    Refuse,
+    /// The caller makes a version from them.
+    Ignore,
+}
+
 impl Follower {
-    /// The configuration that a reload makes of `text`, the node's file. Blocks.
+    /// The configuration that the node runs after a reload of `text`, its file. Blocks.
     ///
     /// # Errors
     /// The reasons to refuse the reload.
-    pub fn read_file(
+    pub fn preview_reload(&self, running: &Running, text: &str) -> Result<Config, Vec<Problem>> {
+        match self.file_edit(running, text)? {
+            Some(edit) => Ok(edit.config),
+            None => Ok(self.read_file(running, text, EditedSections::Refuse)?.0),
+        }
+    }
+
+    /// Loads `text`, the node's file, with the version in force if the node follows the cluster. Blocks.
+    pub(crate) fn read_file(
         &self,
         running: &Running,
         text: &str,
+        edited: EditedSections,
     ) -> Result<(Config, Sources), Vec<Problem>> {
         let interfaces = running.interface_names();
         let file = NodeFile { path: &running.path, text, interfaces: &interfaces };
@@ -37,7 +55,7 @@ impl Follower {
         let loaded = load_version(&file, &running.sources, &versions);
         let (config, shared) = loaded.map_err(|problems| for_file(problems, &[Document::File]))?;
         let sources = file.sources(shared);
-        if !self.has_known_sections(&running.sources, &sources) {
+        if edited == EditedSections::Refuse && !self.has_known_sections(running, &sources) {
             return Err(refused(not_reloadable(&running.sources.text, text, &running.path)));
         }
         Ok((config, sources))
@@ -54,33 +72,47 @@ impl Follower {
         let Shared::Version { bundle: in_force, .. } = &running.sources.shared else {
             return other.load_whole();
         };
-        let split = documents::split(text)?;
         let own = NodeFile { path: &running.path, text: &running.sources.text, interfaces: &[] };
-        let machine = if split.left_out.is_empty() { own } else { other };
-        let mut files = in_force.files.clone();
-        files.extend(FileSections::read(text, other.base()).bundle.files);
-        let located = |mut problems: Vec<Problem>| {
-            documents::relocate(&mut problems, &split.shared, text);
-            for_file(problems, &[Document::File, Document::Shared])
-        };
-        let document =
-            documents::with_secrets(&split.shared, &in_force.document).map_err(located)?;
-        let bundle = Bundle { document, provisioned: in_force.provisioned.clone(), files };
-        let mut config = machine.load_with(&bundle).map_err(located)?;
-        config.mistakes = located(std::mem::take(&mut config.mistakes));
-        Ok(config)
+        load_as_version(&other, &own, in_force)
     }
 
     /// Whether the shared sections of a file can be ignored without losing an edit: they are absent
     /// or unchanged, or have been a version.
-    fn has_known_sections(&self, old: &Sources, new: &Sources) -> bool {
+    fn has_known_sections(&self, running: &Running, new: &Sources) -> bool {
+        let old = &running.sources;
         let Some(sections) = &new.file else { return true };
         let is_unchanged = match &old.file {
             Some(before) => before.digest == sections.digest,
             None => documents::shared_changes(&old.text, &new.text).is_empty(),
         };
-        is_unchanged || self.has_run(sections.digest) || !new.ignores_sections()
+        is_unchanged
+            || self.has_run(sections.digest)
+            || is_noted(running, sections.digest)
+            || !new.ignores_sections()
     }
+}
+
+/// Loads the shared sections of `other` as the successor of `in_force`. The machine's part is that of
+/// `other` if it has one, or else that of `own`.
+pub(super) fn load_as_version<'a>(
+    other: &NodeFile<'a>,
+    own: &NodeFile<'a>,
+    in_force: &Bundle,
+) -> Result<Config, Vec<Problem>> {
+    let text = other.text;
+    let split = documents::split(text)?;
+    let machine = if split.left_out.is_empty() { own } else { other };
+    let mut files = in_force.files.clone();
+    files.extend(FileSections::read(text, other.base()).bundle.files);
+    let located = |mut problems: Vec<Problem>| {
+        documents::relocate(&mut problems, &split.shared, text);
+        for_file(problems, &[Document::File, Document::Shared])
+    };
+    let document = documents::with_secrets(&split.shared, &in_force.document).map_err(located)?;
+    let bundle = Bundle { document, provisioned: in_force.provisioned.clone(), files };
+    let mut config = machine.load_with(&bundle).map_err(located)?;
+    config.mistakes = located(std::mem::take(&mut config.mistakes));
+    Ok(config)
 }
 
 /// The line of a problem is shown with the name of one file, which holds the documents `within`. So

@@ -16,6 +16,7 @@ use sbc_store::versions::VersionError;
 use sbc_versions::Bundle;
 use tokio::sync::{Notify, watch};
 
+use super::file_edit::note_if_in_force;
 use super::own_copy::OwnCopy;
 use crate::component::Component;
 use crate::in_force::{InForce, Running};
@@ -354,7 +355,8 @@ impl Follower {
         match &running.sources.shared {
             Shared::Version { number, bundle } => {
                 self.note_document(OperatorDigest::of(bundle));
-                copy.save(*number, bundle)
+                copy.save(*number, bundle)?;
+                note_if_in_force(running)
             }
             // A later start must not go back to a version from before the file took over.
             Shared::File => copy.remove(),

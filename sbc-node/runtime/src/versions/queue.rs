@@ -15,6 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
+use crate::missing::MissingSection;
+
 /// The most changes that wait at one node, and the most plans.
 const CHANGES_MAX: usize = 256;
 const PLANS_MAX: usize = 16;
@@ -97,9 +99,8 @@ impl From<ChangeError> for Status {
         let text = error.to_string();
         match error {
             ChangeError::Edit(status) => status,
-            ChangeError::Off(_) | ChangeError::Unconfirmed { .. } => {
-                Status::failed_precondition(text)
-            }
+            ChangeError::Off(_) => MissingSection::Versions.refusal(text),
+            ChangeError::Unconfirmed { .. } => Status::failed_precondition(text),
             ChangeError::Stale { .. } => Status::aborted(text),
             ChangeError::Unavailable(_) | ChangeError::NodeFault { .. } => {
                 Status::unavailable(text)

@@ -1,5 +1,8 @@
 //! Tests the first steps of a new user: `sbc-node init`, then `check`, then a first call.
 
+mod sequences;
+mod standard;
+
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -83,6 +86,17 @@ fn a_fleet_gets_a_file_for_each_cell_with_the_shared_part_of_the_front() {
         [5, 6, 7, 8, 9, 10, 2, 3, 4].map(|host| format!("https://192.0.2.{host}:5443"))
     );
     assert!(read("fleet.key") != read("join.key") && read("join-a.key") != read("join.key"));
+
+    let with_phones = tempfile::tempdir().unwrap();
+    let out =
+        init_with("--template fleet --add phones,tenant", &with_phones.path().join("sbc.toml"));
+    assert!(out.contains(": Network device of the nodes"), "{out}");
+    let [front, cell] = ["sbc.toml", "cell-b.toml"].map(|name| {
+        let file = with_phones.path().join(name);
+        assert!(sbc_config::load(&file).unwrap().registrar.is_some());
+        shared(&std::fs::read_to_string(file).unwrap())
+    });
+    assert_eq!(front, cell);
 
     let other = tempfile::tempdir().unwrap();
     std::fs::write(other.path().join("operator.key"), "mine").unwrap();
@@ -305,12 +319,13 @@ fn calls_of_the_pbx_reach_the_other_side_of_each_template() {
         pbx.call(&carrier, node.inside);
         let calls = node.ctl("calls list");
         assert_eq!(calls["total"], 1, "{name}: {calls}");
-        if name == "cluster" {
-            node.ctl("config versions");
-            node.ctl("calls search 4567");
-            let added = node.ctl("accounts add ada --role administer --random");
-            assert_eq!(added["password"].as_str().map(str::len), Some(24), "{added}");
-        }
+        node.ctl("config versions");
+        node.ctl("calls search 4567");
+        let added = node.ctl("accounts add ada --role administer --random");
+        assert_eq!(added["password"].as_str().map(str::len), Some(24), "{added}");
+        let id = calls["calls"][0]["id"].as_str().unwrap();
+        let shown = node.ctl(&format!("calls show {id}"));
+        assert_ne!(shown["protected"], true, "no other node could take the call over");
     }
 }
 

@@ -28,7 +28,7 @@ fn start(net: &Net, dir: &Path, machine: usize) -> Node {
     let text = std::fs::read_to_string(dir.join(config))
         .expect(config)
         .replace("/var/lib/sbc", "@DIR@")
-        .replace("30000-39999", "30000-31999")
+        .replace("26000-31999", "30000-31999")
         .replace(
             "[cluster]\n",
             "[media]\nkernel = \"off\"\n[guard]\nkernel = false\n[cluster]\nhandover = \"5s\"\n",

@@ -2,20 +2,25 @@
 //!
 //! Each brings its routes from and to all that the configuration has already, so any order gives the
 //! same calls. Routes for its own numbers stand first, and its outgoing ones last, behind any barring.
+//! Users are found by `for-users`, so a user who is added later needs no route.
 
 use toml::{Table, Value};
-use toml_edit::{Array, DocumentMut, Item, value};
+use toml_edit::{Array, Item, value};
 
-use super::{entries, joined, listens, named, numbers, parse, pbx, texts};
-use crate::template::Kind;
+use super::{
+    BOT, CLASS, EMERGENCY_ROUTE, editable, entries, external_trunks, is_emergency_route, joined,
+    listens, named, numbers, outward, parse, pbx, texts, with_source,
+};
+use crate::template::{Kind, free_extensions};
 
-/// The trunk of the bot, as in the template `bot`.
-const BOT: &str = "assistant";
+const PHONES: &str = "phones";
 const QUEUE_NUMBER: &str = "600";
 const BOT_NUMBER: &str = "700";
-/// The extensions of the first domain, and those of each further tenant.
-const USERS: [&str; 2] = ["101", "102"];
-const TENANT_USERS: [&str; 2] = ["201", "202"];
+/// The condition of a route for all users, queues and ring groups, and for their DIDs alone.
+const FOR_USERS: &str = "for-users = true\n";
+const FOR_DIDS: &str = "ruri = \"+\"\nfor-users = true\n";
+/// The entries whose names are extensions.
+const WITH_EXTENSION: [&str; 4] = ["user", "ring-group", "queue", "park"];
 /// The entries that must name their domain among several tenants.
 const WITH_DOMAIN: [&str; 5] = ["user", "ring-group", "pickup-group", "queue", "park"];
 
@@ -76,15 +81,21 @@ impl Part {
         let mut text = text.to_owned();
         let numbers = numbers(&text);
         match self {
-            Part::Phones => site.add_phones(&mut new, choices)?,
+            Part::Phones => {
+                site.add_phones(&mut new, choices)?;
+                text = with_source(&text, PHONES, is_emergency_route)?;
+            }
             Part::Tenant => {
                 let domain = site.add_tenant(&mut new, &numbers, choices)?;
                 text = with_tenant(&text, &site.domains, &domain)?;
             }
             Part::Queue => site.add_queue(&mut new, &numbers)?,
-            Part::Bot => site.add_bot(&mut new, &numbers)?,
+            Part::Bot => {
+                site.add_bot(&mut new, &numbers)?;
+                text = with_source(&text, BOT, is_emergency_route)?;
+            }
         }
-        let text = joined(&text, &new.first, &new.last)?;
+        let text = with_domains_in_cells(joined(&text, &new.first, &new.last)?)?;
         match self {
             Part::Tenant | Part::Bot => with_bot_in_first_tenant(text),
             Part::Phones | Part::Queue => Ok(text),
@@ -99,25 +110,27 @@ struct Site<'t> {
     phones: Vec<&'t str>,
     domains: Vec<&'t str>,
     bot: Vec<&'t str>,
-    /// The trunk or group for outside numbers, and its trunks.
+    /// The trunk or group for outside numbers.
     outward: Vec<&'t str>,
-    carriers: Vec<&'t str>,
+    /// The trunks of carriers and cloud platforms.
+    external: Vec<&'t str>,
+    emergency: Vec<&'t str>,
 }
 
 impl<'t> Site<'t> {
     fn of(table: &'t Table) -> Site<'t> {
         let registrar = table.get("registrar").and_then(Value::as_table);
         let of_registrar = |key| registrar.map(|own| texts(own, key)).unwrap_or_default();
-        let outward = outward(table);
-        let group = outward.and_then(|name| named(table, "group", name));
+        let admission = table.get("admission").and_then(Value::as_table);
         Site {
             table,
             pbx: Vec::from_iter(pbx(table)),
             phones: of_registrar("trunk"),
             domains: of_registrar("domains"),
             bot: Vec::from_iter(named(table, "trunk", BOT).map(|_| BOT)),
-            outward: Vec::from_iter(outward),
-            carriers: group.map_or(Vec::from_iter(outward), |group| texts(group, "trunks")),
+            outward: Vec::from_iter(outward(table)),
+            external: external_trunks(table),
+            emergency: admission.map(|own| texts(own, "emergency")).unwrap_or_default(),
         }
     }
 
@@ -125,31 +138,38 @@ impl<'t> Site<'t> {
         if self.table.contains_key("registrar") {
             return Err("there is a [registrar] already".to_owned());
         }
-        self.check_free("trunk", "phones")?;
+        self.check_free("trunk", PHONES)?;
         let interfaces = || entries(self.table, "interface");
         let outside = named(self.table, "interface", "outside").into_iter();
         let plain = outside.chain(interfaces()).find(|interface| listens(interface, "udp://"));
         let interface = plain.or(interfaces().next()).ok_or("there is no interface for phones")?;
-        let advertised = texts(interface, "advertise").pop();
+        let fleet = self.table.get("fleet").and_then(Value::as_table);
+        let advertised = match fleet {
+            Some(fleet) => texts(fleet, "address").pop(),
+            None => texts(interface, "advertise").pop(),
+        };
         let advertised = advertised.filter(|host| Kind::Host.check(host).is_ok());
         let domain = choices.domain.or(advertised).unwrap_or(choices.address);
         let interface = quoted(&texts(interface, "name"));
+        let class = self.class_line();
         new.first += &format!(
             "# The settings for all phones. They may be behind NAT.\n\
-             [[trunk]]\nname = \"phones\"\ninterface = {interface}\n\n\
+             [[trunk]]\nname = \"{PHONES}\"\n{class}interface = {interface}\n\n\
              # In each phone, enter {domain} as server (or domain), its user name and its password.\n\
-             [registrar]\ntrunk = \"phones\"\ndomains = [\"{domain}\"]\n\n\
+             [registrar]\ntrunk = \"{PHONES}\"\ndomains = [\"{domain}\"]\n\n\
              # A password is stored as HA1, the MD5 sum of name:domain:password.\n"
         );
-        for name in USERS {
-            let ha1 = (choices.ha1)(name, domain);
+        for name in free_extensions(1, |number| self.emergency.contains(&number)) {
+            let ha1 = (choices.ha1)(&name, domain);
             new.first += &format!("[[user]]\nname = \"{name}\"\nha1-md5 = \"{ha1}\"\n\n");
         }
-        let phones = ["phones"];
+        let phones = [PHONES];
+        self.add_emergency(new, PHONES);
         let callers = [&self.pbx[..], &phones, &self.bot].concat();
-        new.first += &new.route("to-phones", &callers, &dialling("10\\d"), &phones);
+        new.first += &new.route("to-phones", &callers, FOR_USERS, &phones);
+        new.first += &new.route("did-to-phones", &self.external, FOR_DIDS, &phones);
         new.first += &new.route("phones-to-bot", &phones, &dialling(BOT_NUMBER), &self.bot);
-        self.add_outgoing(new, "phones");
+        self.add_outgoing(new, PHONES);
         Ok(())
     }
 
@@ -171,7 +191,8 @@ impl<'t> Site<'t> {
         new.first += &format!(
             "# The tenant {domain}. Its phones have that as their domain, and the SBC as their outbound proxy.\n"
         );
-        for name in TENANT_USERS {
+        let users = free_extensions(2, |number| self.emergency.contains(&number));
+        for name in &users {
             let ha1 = (choices.ha1)(name, &domain);
             new.first += &format!(
                 "[[user]]\nname = \"{name}\"\ndomain = \"{domain}\"\nha1-md5 = \"{ha1}\"\n\
@@ -179,29 +200,28 @@ impl<'t> Site<'t> {
             );
         }
         let (name, phones) = (domain.replace('.', "-"), &self.phones);
-        let of_tenant = |ruri: &str| format!("tenant = \"{domain}\"\n{}", dialling(ruri));
-        new.first += &new.route(&format!("{name}-inside"), phones, &of_tenant("20\\d"), phones);
-        new.first += "# Its other short numbers, such as emergency numbers, are not the extensions of anybody else.\n";
-        let (short, others) = (format!("{name}-short"), of_tenant("[^0+].*"));
+        let of_tenant = |keys: &str| format!("tenant = \"{domain}\"\n{keys}");
+        new.first += &new.route(&format!("{name}-inside"), phones, &of_tenant(FOR_USERS), phones);
+        new.first += "# Its other short numbers must not reach the PBX or the bot, which belong to another customer.\n";
+        let (short, others) = (format!("{name}-short"), of_tenant(&dialling("[^0+].*")));
         new.first += &match self.outward.is_empty() {
             true => new.entry(&short, phones, &format!("{others}reject = 404\n")),
             false => new.route(&short, phones, &others, &self.outward),
         };
-        let callers = [&self.carriers[..], phones].concat();
-        new.first += &new.route(&format!("to-{name}"), &callers, &beginning(numbers), phones);
+        let dids = users.map(|user| format!("{numbers}{user}"));
+        let callers = self.lacking_for_users(&[&self.external[..], phones].concat());
+        new.first += &new.route(&format!("to-{name}"), &callers, &one_of(&dids), phones);
         Ok(domain)
     }
 
     fn add_queue(&self, new: &mut Addition<'_>, numbers: &str) -> Result<(), String> {
-        for kind in ["queue", "ring-group", "user"] {
-            self.check_free(kind, QUEUE_NUMBER)?;
-        }
+        self.check_extension(QUEUE_NUMBER)?;
         let domain = *self.domains.first().ok_or("the [registrar] has no domain")?;
         let users = entries(self.table, "user");
         let own = users.filter(|user| texts(user, "domain").iter().all(|other| *other == domain));
         let mut agents: Vec<&str> = own.flat_map(|user| texts(user, "name")).take(2).collect();
         if agents.is_empty() {
-            agents = USERS.to_vec();
+            agents = vec!["101", "102"];
         }
         if named(self.table, "sound", "music").is_none() {
             new.first += "[[sound]]\nname = \"music\"\n\
@@ -213,29 +233,67 @@ impl<'t> Site<'t> {
              aliases = \"{numbers}{QUEUE_NUMBER}\"\nagents = {}\nmusic = \"music\"\n\n",
             quoted(&agents)
         );
-        let callers = [&self.pbx[..], &self.phones, &self.bot].concat();
+        let callers = self.lacking_for_users(&[&self.pbx[..], &self.phones, &self.bot].concat());
         new.first += &new.route("to-queue", &callers, &dialling(QUEUE_NUMBER), &self.phones);
-        new.first += &new.route("queue-in", &self.carriers, &beginning(numbers), &self.phones);
+        let did = one_of(&[format!("{numbers}{QUEUE_NUMBER}")]);
+        let callers = self.lacking_for_users(&self.external);
+        new.first += &new.route("queue-in", &callers, &did, &self.phones);
         Ok(())
     }
 
     fn add_bot(&self, new: &mut Addition<'_>, numbers: &str) -> Result<(), String> {
         self.check_free("trunk", BOT)?;
+        self.check_extension(BOT_NUMBER)?;
+        let (class, did) = (self.class_line(), format!("{numbers}{BOT_NUMBER}"));
         new.first += &format!(
             "# A voice bot. `python3 echo_bot.py` runs one that repeats what it hears.\n\
-             [[trunk]]\nname = \"{BOT}\"\n\
+             [[trunk]]\nname = \"{BOT}\"\n{class}\
              max-calls = 20                     # a limit protects from surprises on the bill\n\n\
              [trunk.bot]\nurl = \"ws://127.0.0.1:8765/\"       # wss:// for a bot on another machine\n\
              # The caller IDs that its own calls may present.\n\
-             numbers = [\"{BOT_NUMBER}\", \"{numbers}*\"]\n\n"
+             numbers = [\"{BOT_NUMBER}\", \"{did}\"]\n\n"
         );
+        self.add_emergency(new, BOT);
         let callers = [&self.pbx[..], &self.phones].concat();
         new.first += &new.route("to-bot", &callers, &dialling(BOT_NUMBER), &[BOT]);
-        new.first += &new.route("bot-in", &self.carriers, &beginning(numbers), &[BOT]);
-        let extensions = dialling(&format!("(10\\d|{QUEUE_NUMBER})"));
-        new.first += &new.route("bot-to-phones", &[BOT], &extensions, &self.phones);
+        new.first += &new.route("bot-in", &self.external, &one_of(&[did]), &[BOT]);
+        new.first += &new.route("bot-to-phones", &[BOT], FOR_USERS, &self.phones);
         self.add_outgoing(new, BOT);
         Ok(())
+    }
+
+    /// Gives a new trunk a route for the emergency numbers, unless it can share that of the templates.
+    fn add_emergency(&self, new: &mut Addition<'_>, trunk: &str) {
+        if self.emergency.is_empty() || named(self.table, "route", EMERGENCY_ROUTE).is_some() {
+            return;
+        }
+        let numbers = one_of(&self.emergency);
+        new.first += &new.route(EMERGENCY_ROUTE, &[trunk], &numbers, &self.outward);
+    }
+
+    /// The trunks among `sources` from which no route with `for-users` leads to the phones.
+    fn lacking_for_users(&self, sources: &[&'t str]) -> Vec<&'t str> {
+        let is_general = |route: &&Table| {
+            route.get("for-users").and_then(Value::as_bool) == Some(true)
+                && !route.contains_key("tenant")
+                && texts(route, "target").iter().any(|target| self.phones.contains(target))
+        };
+        let routes = entries(self.table, "route").filter(is_general);
+        let served: Vec<&str> = routes.flat_map(|route| texts(route, "source")).collect();
+        sources.iter().copied().filter(|source| !served.contains(source)).collect()
+    }
+
+    /// The line by which a new trunk has its numbers normalised; empty without the class of the templates.
+    fn class_line(&self) -> String {
+        let class = named(self.table, "class", CLASS);
+        class.map(|_| format!("class = \"{CLASS}\"\n")).unwrap_or_default()
+    }
+
+    fn check_extension(&self, number: &str) -> Result<(), String> {
+        if self.emergency.contains(&number) {
+            return Err(format!("{number} is an emergency number"));
+        }
+        WITH_EXTENSION.into_iter().try_for_each(|kind| self.check_free(kind, number))
     }
 
     /// Numbers with 0 or + in front go to the outside, and all others to the PBX.
@@ -251,13 +309,6 @@ impl<'t> Site<'t> {
             None => Ok(()),
         }
     }
-}
-
-/// The target of the PBX's last route, or else the trunk `carrier`.
-fn outward(table: &Table) -> Option<&str> {
-    let Some(pbx) = pbx(table) else { return named(table, "trunk", "carrier").map(|_| "carrier") };
-    let routes = entries(table, "route").filter(|route| texts(route, "source").contains(&pbx));
-    routes.filter_map(|route| texts(route, "target").pop()).last()
 }
 
 /// The text that is added.
@@ -293,8 +344,13 @@ fn dialling(pattern: &str) -> String {
     format!("ruri-regex = '^{pattern}$'\n")
 }
 
-fn beginning(prefix: &str) -> String {
-    format!("ruri = \"{prefix}\"\n")
+/// The line of a route for exactly these numbers.
+fn one_of(numbers: &[impl AsRef<str>]) -> String {
+    let patterns: Vec<String> = numbers.iter().map(|it| regex::escape(it.as_ref())).collect();
+    match &patterns[..] {
+        [one] => dialling(one),
+        several => dialling(&format!("({})", several.join("|"))),
+    }
 }
 
 /// One text, or a list of several.
@@ -307,7 +363,7 @@ fn quoted(texts: &[&str]) -> String {
 
 /// `text` with `domain` as a tenant beside its `domains`.
 fn with_tenant(text: &str, domains: &[&str], domain: &str) -> Result<String, String> {
-    let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
+    let mut document = editable(text)?;
     let first = *domains.first().ok_or("the [registrar] has no domain")?;
     let registrar = &mut document["registrar"];
     let has_tenants = registrar.get("tenants").and_then(Item::as_bool) == Some(true);
@@ -330,6 +386,24 @@ fn with_tenant(text: &str, domains: &[&str], domain: &str) -> Result<String, Str
     Ok(document.to_string())
 }
 
+/// In a fleet, each domain needs a cell. A new one goes to the first cell, with the phones that are there.
+fn with_domains_in_cells(text: String) -> Result<String, String> {
+    let table = parse(&text)?;
+    let Some(fleet) = table.get("fleet").and_then(Value::as_table) else { return Ok(text) };
+    let placed: Vec<&str> =
+        entries(fleet, "cell").flat_map(|cell| texts(cell, "tenants")).collect();
+    let mut domains = Site::of(&table).domains;
+    domains.retain(|domain| !placed.contains(domain));
+    let Some(first) = entries(fleet, "cell").next() else { return Ok(text) };
+    if domains.is_empty() {
+        return Ok(text);
+    }
+    let mut document = editable(&text)?;
+    let tenants = Array::from_iter(texts(first, "tenants").into_iter().chain(domains));
+    document["fleet"]["cell"][0]["tenants"] = value(tenants);
+    Ok(document.to_string())
+}
+
 /// Among several tenants, the bot of [`Part::Bot`] belongs to the first, like the phones that call it. A
 /// bot without `numbers` is left to the operator, because it could start no call in a tenant.
 fn with_bot_in_first_tenant(text: String) -> Result<String, String> {
@@ -341,7 +415,7 @@ fn with_bot_in_first_tenant(text: String) -> Result<String, String> {
         bot.is_some_and(|it| !it.contains_key("tenant") && !texts(it, "numbers").is_empty());
     let first = Site::of(&table).domains.first().copied();
     let (Some(first), true) = (first, has_tenants && lacks_tenant) else { return Ok(text) };
-    let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
+    let mut document = editable(&text)?;
     let trunks = document.get_mut("trunk").and_then(Item::as_array_of_tables_mut);
     for trunk in trunks.into_iter().flat_map(|trunks| trunks.iter_mut()) {
         if trunk.get("name").and_then(Item::as_str) == Some(BOT) {

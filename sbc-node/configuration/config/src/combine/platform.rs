@@ -5,13 +5,18 @@
 
 use toml::Table;
 
-use super::{entries, joined, listens, named, parse, pbx};
+use super::{
+    BOT, CLASS, entries, external_trunks, is_emergency_route, joined, listens, named, parse, pbx,
+    texts, with_source,
+};
 
 /// The interface that a platform gets.
 const INTERFACE: &str = "outside-tls";
-/// Ranges of media ports, the one of the templates first.
+/// The media ports of the outside interface in the templates.
+const TEMPLATE_PORTS: &str = "26000-31999";
+/// Ranges of media ports. Those below the kernel's ephemeral ports come first.
 const PORTS: [(u16, u16); 5] =
-    [(30_000, 39_999), (40_000, 49_999), (50_000, 59_999), (20_000, 29_999), (10_000, 19_999)];
+    [(26_000, 31_999), (20_000, 25_999), (14_000, 19_999), (40_000, 49_999), (50_000, 59_999)];
 
 /// Adds the platform `name` to the configuration `text`. `template` is the platform's template with
 /// all values filled in, and `numbers` is the prefix of its numbers.
@@ -28,6 +33,13 @@ pub fn with_platform(
     if named(&table, "trunk", name).is_some() {
         return Err(format!("there is a trunk \"{name}\" already"));
     }
+    if table.contains_key("fleet") {
+        return Err(
+            "the front and the cells of a fleet need different interfaces for a platform: \
+                    add them and its trunk yourself"
+                .to_owned(),
+        );
+    }
     let pbx = pbx(&table);
     let pbx = pbx.ok_or("there is no trunk \"pbx\" that the platform could be connected with")?;
     let secure = entries(&table, "interface").find(|one| listens(one, "tls://"));
@@ -35,6 +47,7 @@ pub fn with_platform(
     let interface = secure.unwrap_or(INTERFACE);
 
     let (mut before, mut after) = (String::new(), String::new());
+    let mut has_users = false;
     for part in parts(template) {
         let read: Table = part.parse().unwrap_or_default();
         if read.is_empty() {
@@ -46,10 +59,17 @@ pub fn with_platform(
         if of("interface") == Some("outside") && secure.is_none() {
             let (from, to) = free_ports(&table).ok_or("no range of media ports is free")?;
             let part = part.replace("\"outside\"", &format!("\"{interface}\""));
-            after.push_str(&part.replace("30000-39999", &format!("{from}-{to}")));
+            after.push_str(&part.replace(TEMPLATE_PORTS, &format!("{from}-{to}")));
         } else if of("trunk") == Some(name) {
-            after.push_str(&part.replace("\"outside\"", &format!("\"{interface}\"")));
-        } else if let Some(route) = of("route") {
+            let mut part = part.replace("\"outside\"", &format!("\"{interface}\""));
+            if named(&table, "class", CLASS).is_none() {
+                part = part.replace(&format!("class = \"{CLASS}\"\n"), "");
+            }
+            after.push_str(&part);
+        } else if let Some(route) = entries(&read, "route").find(|it| is_emergency_route(it)) {
+            // The users of Teams make emergency calls, whereas a carrier such as Twilio takes them.
+            has_users = texts(route, "source") == [name];
+        } else if let Some(route) = of("route").filter(|route| route.ends_with(name)) {
             let part = part.replace("\"pbx\"", &format!("\"{pbx}\""));
             match route.starts_with("to-") {
                 // The routes of the configuration take all other numbers.
@@ -61,7 +81,23 @@ pub fn with_platform(
             }
         }
     }
-    joined(text, &before, &after)
+    let is_shared =
+        |route: &Table| is_for_dids(&table, route) || (has_users && is_emergency_route(route));
+    joined(&with_source(text, name, is_shared)?, &before, &after)
+}
+
+/// Whether a route leads the carriers' calls for certain numbers to phones, to the bot or by the table of numbers.
+fn is_for_dids(table: &Table, route: &Table) -> bool {
+    let sources = texts(route, "source");
+    if !external_trunks(table).first().is_some_and(|carrier| sources.contains(carrier)) {
+        return false;
+    }
+    let registrar = table.get("registrar").and_then(toml::Value::as_table);
+    let mut own = registrar.map(|registrar| texts(registrar, "trunk")).unwrap_or_default();
+    own.push(BOT);
+    let leads_here = texts(route, "target").iter().any(|target| own.contains(target));
+    let has_numbers = route.contains_key("ruri") || route.contains_key("ruri-regex");
+    route.contains_key("numbers") || (leads_here && has_numbers)
 }
 
 /// A range of ports that no interface uses.
@@ -86,10 +122,10 @@ mod tests {
     use crate::combine::numbers;
 
     const OWN: &str = "[[interface]]\nname = \"in\"\nlisten = \"udp://10.0.0.1\"\n\
-        media = { ports = \"30000-39999\" }\n\n[[trunk]]\nname = \"asterisk\"\ninterface = \"in\"\n\n\
+        media = { ports = \"26000-31999\" }\n\n[[trunk]]\nname = \"asterisk\"\ninterface = \"in\"\n\n\
         # All calls.\n# Really.\n[[route]]\nsource = \"asterisk\"\ntarget = \"asterisk\"\n\n[cdr]\nfile = \"x\"\n";
     const PLATFORM: &str = "# Steps.\n\n[[interface]]\nname = \"outside\"\nlisten = \"tls://192.0.2.1:5061\"\n\
-        media = { ports = \"30000-39999\" }\n\n[[trunk]]\nname = \"teams\"\ninterface = \"outside\"\n\n\
+        media = { ports = \"26000-31999\" }\n\n[[trunk]]\nname = \"teams\"\ninterface = \"outside\"\n\n\
         [[trunk]]\nname = \"pbx\"\n\n[[route]]\nname = \"to-teams\"\nsource = \"pbx\"\ntarget = \"teams\"\n\n\
         [[route]]\nname = \"from-teams\"\nsource = \"teams\"\ntarget = \"pbx\"\n\n[cdr]\nfile = \"y\"\n";
 
@@ -106,7 +142,7 @@ mod tests {
         assert_eq!(names("trunk"), ["asterisk", "teams"]);
         assert_eq!(names("route"), ["to-teams", "", "from-teams"]);
         assert!(
-            text.contains("40000-49999")
+            text.contains("20000-25999")
                 && text.contains("# Steps.\n\n[[interface]]")
                 && text.contains("\n\n# All calls.\n# Really.\n[[route]]\n")
         );

@@ -8,7 +8,7 @@ use crate::{Config, raw};
 
 /// The sections of a witness, each with its keys that concern only calls.
 const SECTIONS: &[(&str, &[&str])] = &[
-    ("node", &["configuration", "shards", "user-agent"]),
+    ("node", &["apply-edits", "configuration", "shards", "user-agent"]),
     (
         "cluster",
         &[

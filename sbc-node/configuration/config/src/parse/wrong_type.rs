@@ -107,6 +107,14 @@ pub(super) fn message(said: &str, key: &str, value: &DeValue<'_>) -> Option<Stri
         return Some(format!("{key}: {number} is {how}"));
     }
     if let (DeValue::Array(items), false) = (value, matches!(wanted, ExpectedType::Table)) {
+        if key == "target" && items.len() > 1 {
+            let trunks: Vec<String> = items.iter().map(|item| written(item.get_ref())).collect();
+            return Some(format!(
+                "target takes one trunk or group, not a list: for failover, add a [[group]] with a name \
+                 and trunks = [{}], and write that name here",
+                trunks.join(", ")
+            ));
+        }
         let first = items.iter().next().map(|item| written(item.get_ref()));
         let first =
             first.map_or(String::new(), |first| format!(": write {first} without brackets"));
@@ -145,6 +153,13 @@ mod tests {
         let table = DeTable::parse(file).unwrap();
         let (_, value) = table.get_ref().iter().next().unwrap();
         message(said, "key", value.get_ref()).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_list_of_targets_is_told_to_use_a_group() {
+        let value = DeValue::parse("[\"a\", \"b\"]").unwrap();
+        let said = message("invalid type: sequence, expected a string", "target", value.get_ref());
+        assert!(said.unwrap().contains("[[group]] with a name and trunks = [\"a\", \"b\"]"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use sbc_config::documents::entries::{self, EntryError, Keys, Section};
 use sbc_config::documents::split;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::entries_server::Entries;
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions};
 use sbc_runtime::{Context, audit};
 use sbc_store::journal::Origin;
@@ -38,7 +39,7 @@ service! {
 }
 
 fn off() -> Status {
-    Status::failed_precondition(
+    MissingSection::Versions.refusal(
         "this node runs its own file: edit the file and reload, or set configuration = \"cluster\" \
          in [node] to change queues, groups and sounds one by one",
     )

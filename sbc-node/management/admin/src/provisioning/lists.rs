@@ -7,6 +7,7 @@ use sbc_files::names::Filter;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
 use sbc_runtime::Context;
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::numbers::names_in;
 use sbc_store::rows::bucket::{self, RowTable, Snapshot};
 use tonic::Status;
@@ -20,7 +21,7 @@ pub(super) const ROWS_MAX: u32 = 10_000;
 
 /// The refusal of a node that runs its own file.
 pub(super) fn off() -> Status {
-    Status::failed_precondition(
+    MissingSection::Versions.refusal(
         "this node runs its own file: edit the file and reload, or set configuration = \"cluster\" \
          in [node] to provision trunks and groups",
     )

@@ -19,6 +19,7 @@ use sbc_proto::admin::v1::versions_server::Versions;
 use sbc_proto::record::v1::FormerDocument;
 use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_runtime::audit::ChangeOutcome;
+use sbc_runtime::missing::MissingSection;
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions, ReplayScope};
 use sbc_runtime::{Context, audit};
@@ -74,7 +75,10 @@ pub(crate) fn outcome(change: &pb::ConfigChange) -> ChangeOutcome {
 }
 
 fn cluster(context: &Context) -> Result<&Replication, Status> {
-    context.cluster.as_deref().ok_or_else(|| Status::failed_precondition("the node has no cluster"))
+    context
+        .cluster
+        .as_deref()
+        .ok_or_else(|| MissingSection::Versions.refusal("this node has no [cluster] section"))
 }
 
 /// The contents of a kept version. Blocks.
