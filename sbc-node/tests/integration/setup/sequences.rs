@@ -6,7 +6,6 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use proptest::prelude::*;
-use proptest::test_runner::TestRunner;
 use sbc_config::template::TEMPLATES;
 use tempfile::TempDir;
 
@@ -192,34 +191,45 @@ impl Site {
     }
 }
 
+/// A case plays hundreds of calls, so a run has few. `PROPTEST_CASES` sets another number.
+fn config() -> ProptestConfig {
+    let cases = std::env::var("PROPTEST_CASES").map_or(3, |cases| cases.parse().unwrap());
+    ProptestConfig { cases, max_shrink_iters: 0, failure_persistence: None, ..Default::default() }
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn additions_change_only_their_own_calls_in_any_order(
+        template in prop::sample::select(Vec::from_iter(TEMPLATES.iter().map(|it| it.name))),
+        country in prop::sample::select(COUNTRIES.to_vec()),
+        additions in prop::sample::subsequence(ADDITIONS.to_vec(), 2..=4).prop_shuffle(),
+    ) {
+        let mut site = Site::new(template, country);
+        for addition in &additions {
+            site.add_and_compare(addition);
+        }
+        let mut reversed = Site::new(template, country);
+        for addition in additions.iter().rev() {
+            reversed.add(addition);
+        }
+        let (ways, others) = (site.ways(), reversed.ways());
+        prop_assert_eq!(ways.len(), others.len());
+        for (call, way) in &ways {
+            prop_assert_eq!(way, &others[call], "the order matters for {:?}", call);
+        }
+    }
+}
+
 #[test]
-fn additions_change_only_their_own_calls_in_any_order() {
-    let additions = prop::sample::subsequence(ADDITIONS.to_vec(), 2..=4).prop_shuffle();
-    let inputs = (additions, prop::sample::select(COUNTRIES.to_vec()));
-    for template in TEMPLATES {
-        let config = ProptestConfig {
-            cases: std::env::var("PROPTEST_CASES").map_or(1, |cases| cases.parse().unwrap()),
-            max_shrink_iters: 0,
-            failure_persistence: None,
-            ..ProptestConfig::default()
-        };
-        let result = TestRunner::new(config).run(&inputs, |(additions, country)| {
-            let mut site = Site::new(template.name, country);
-            for addition in &additions {
-                site.add_and_compare(addition);
-            }
-            let mut reversed = Site::new(template.name, country);
-            for addition in additions.iter().rev() {
-                reversed.add(addition);
-            }
-            let (ways, others) = (site.ways(), reversed.ways());
-            assert_eq!(ways.len(), others.len());
-            for (call, way) in &ways {
-                assert_eq!(*way, others[call], "the order matters for {call:?}");
-            }
-            Ok(())
-        });
-        result.unwrap_or_else(|error| panic!("template {}: {error}", template.name));
+fn a_queue_or_a_tenant_leaves_the_numbers_of_the_pbx_alone() {
+    for addition in ["queue", "tenant"] {
+        let mut site = Site::new("office", "");
+        site.add(addition);
+        let call = ("provider".to_owned(), "+4989777111".to_owned(), "+4930555123".to_owned());
+        let ways = Vec::from_iter(site.play(&[call]).into_values());
+        assert_eq!(ways, ["to pbx as +4930555123, 200 OK"], "{addition}");
     }
 }
 

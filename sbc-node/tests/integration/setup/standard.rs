@@ -1,5 +1,6 @@
 //! Tests the standard installation that `init` writes: its commands, edits of its file, and its growth.
 
+use std::fs::File;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -45,7 +46,11 @@ fn started(dir: &Path) -> Node {
 
 /// The exit code of a command, and all that it has printed.
 fn ctl(node: &Node, words: &str) -> (i32, String) {
-    let (code, out, errors) = outcome(node.sbcctl(words).current_dir(&node.dir));
+    let password = node.dir.join("password");
+    std::fs::write(&password, "a long password\n").unwrap();
+    let mut command = node.sbcctl(words);
+    command.current_dir(&node.dir).stdin(File::open(password).unwrap());
+    let (code, out, errors) = outcome(&mut command);
     (code, out + &errors)
 }
 
@@ -84,7 +89,7 @@ fn its_commands_work_at_once_and_an_edit_of_its_file_becomes_a_version() {
         "audit",
         "queues report",
         "callers block +4989123456",
-        "numbers set +4930555123 pbx",
+        "numbers set +4930555123 --to pbx",
         "cluster backup backup.sbc",
         "config apply sbc.toml",
     ] {
@@ -138,9 +143,9 @@ fn it_grows_into_a_pair_that_outlives_its_first_node() {
     let dir = tempfile::tempdir().unwrap();
     let seed = free_local();
     let mut first = first_node(dir.path(), seed);
-    succeeds(&first, "users add 4711 --random");
+    succeeds(&first, "users add 4711");
     succeeds(&first, "accounts add ada --role administer --random");
-    succeeds(&first, "numbers set +4930555123 pbx");
+    succeeds(&first, "numbers set +4930555123 --to pbx");
     edit(&first, "max-calls = 10 ", "max-calls = 11 ");
     succeeds(&first, "config reload");
 
@@ -166,7 +171,7 @@ fn it_grows_into_a_pair_that_outlives_its_first_node() {
         assert!(succeeds(&second, words).contains(entry), "{words}");
     }
     eventually("a change without the first node", || {
-        (ctl(&second, "numbers set +4930555124 pbx").0 == 0).then_some(())
+        (ctl(&second, "numbers set +4930555124 --to pbx").0 == 0).then_some(())
     });
 }
 
@@ -178,10 +183,10 @@ fn a_command_that_lacks_a_section_shows_the_lines_that_make_it_work() {
         ("audit", "[history]"),
         ("queues report", "[history]"),
         ("calls explain 0123456789abcdef --ladder", "[history]"),
-        ("users add 4711 --random", "[registrar]"),
+        ("users add 4711", "[registrar]"),
         ("accounts add ada --role view --random", "[cluster]"),
         ("callers block +4989123456", "[cluster]"),
-        ("numbers set +4930555123 pbx", "[cluster]"),
+        ("numbers set +4930555123 --to pbx", "[cluster]"),
         ("cluster backup backup.sbc", "[cluster]"),
         ("cluster token", "[cluster]"),
         ("config apply sbc.toml", "configuration = \"cluster\""),
