@@ -394,9 +394,12 @@ impl Draft {
             return;
         }
         let has = |start: &str| self.text.lines().any(|line| line.starts_with(start));
+        let is_export = !has("[[interface]]");
+        let needs_apply =
+            is_export || (has("configuration = \"cluster\"") && !has("apply-edits = true"));
         if has("[fleet]") {
             say!("If the fleet runs already:\n  sbcctl --fleet fleet.toml config apply {shown}");
-        } else if has("configuration = \"cluster\"") && !has("apply-edits = true") {
+        } else if needs_apply {
             say!("If the cluster runs already:\n  sbcctl config apply {shown}");
         } else {
             say!("If the node runs already:\n  sbcctl config reload");

@@ -115,7 +115,7 @@ fn conflict(version: u64, path: &Path) -> String {
     format!(
         "the file was edited, but lacks the changes up to version {version}, which were made elsewhere. \
          To keep them, undo the edit, and make it in a copy of the version (`sbcctl config export DIR`, then \
-         `config apply`). To discard them, run `sbcctl config apply {}`",
+         `config apply`). To discard them, run `sbcctl config apply {}`. Then reload again",
         path.display()
     )
 }

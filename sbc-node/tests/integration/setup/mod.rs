@@ -221,6 +221,21 @@ fn additions_give_the_same_calls_in_any_order() {
 }
 
 #[test]
+fn phones_are_added_to_an_exported_document() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sbc.toml");
+    init_with("--template carriers", &file);
+    let split = sbc_config::documents::split(&std::fs::read_to_string(&file).unwrap());
+    std::fs::write(&file, split.ok().unwrap().shared).unwrap();
+    assert!(init_with("--add phones", &file).contains("sbcctl config apply"));
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert!(
+        text.contains("name = \"phones\"\nclass = \"e164\"\ninterface = \"outside\""),
+        "{text}"
+    );
+}
+
+#[test]
 fn an_addition_that_does_not_fit_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sbc.toml");

@@ -142,15 +142,22 @@ impl<'t> Site<'t> {
         let interfaces = || entries(self.table, "interface");
         let outside = named(self.table, "interface", "outside").into_iter();
         let plain = outside.chain(interfaces()).find(|interface| listens(interface, "udp://"));
-        let interface = plain.or(interfaces().next()).ok_or("there is no interface for phones")?;
+        let interface = plain.or(interfaces().next());
+        // An exported document has no interfaces, but the trunk of its carrier names one.
+        let of_trunk = || {
+            let carrier = named(self.table, "trunk", self.external.first()?)?;
+            texts(carrier, "interface").pop()
+        };
+        let name = interface.and_then(|it| texts(it, "name").pop()).or_else(of_trunk);
+        let name = name.ok_or("there is no interface for phones")?;
         let fleet = self.table.get("fleet").and_then(Value::as_table);
         let advertised = match fleet {
             Some(fleet) => texts(fleet, "address").pop(),
-            None => texts(interface, "advertise").pop(),
+            None => interface.and_then(|it| texts(it, "advertise").pop()),
         };
         let advertised = advertised.filter(|host| Kind::Host.check(host).is_ok());
         let domain = choices.domain.or(advertised).unwrap_or(choices.address);
-        let interface = quoted(&texts(interface, "name"));
+        let interface = quoted(&[name]);
         let class = self.class_line();
         new.first += &format!(
             "# The settings for all phones. They may be behind NAT.\n\
