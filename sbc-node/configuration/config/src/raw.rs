@@ -97,7 +97,7 @@ pub(super) struct Node {
     /// [machine's part](#keys-that-stay-with-the-machine). Needs `[cluster]`. Default: `"file"`.
     pub(super) configuration: Option<Spanned<Origin>>,
     /// With `configuration = "cluster"`: a reload or a start makes the next version from an
-    /// [edit of this file's shared sections](changes.md#editing-the-nodes-file).
+    /// [edit of this file's shared sections](changes.md#editing-the-nodes-file). Default: `false`.
     pub(super) apply_edits: bool,
     /// Without `[cluster]`: the file with [the key of the proxy](proxy.md#restarts-and-clusters), 64 hexadecimal
     /// digits. The node writes it if it is missing. Default: `/var/lib/sbc/proxy.key`, or beside
