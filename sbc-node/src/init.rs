@@ -374,7 +374,10 @@ impl Draft {
             ),
         }
         if !combine::has_emergency_route(&self.text) {
-            say!("  Emergency calls fail until you add a carrier, and a route for these numbers.");
+            say!(
+                "  Emergency calls fail until you add a carrier. `init --add twilio` and `--add telnyx` write the \
+                 route for them; for another carrier, write it yourself."
+            );
         }
     }
 

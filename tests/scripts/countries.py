@@ -1,48 +1,122 @@
 #!/usr/bin/env python3
 """Prints the table of countries for `sbc-node init`, from the metadata of Google's libphonenumber.
 
+The table holds only facts: prefixes, the lengths and first digits of national numbers, and emergency numbers.
+They are found by trying numbers against the library's patterns, none of which is copied.
+
 No Rust port of that library exposes its emergency numbers, so the table is generated. To update it:
 
     pip install phonenumberslite
     tests/scripts/countries.py > sbc-node/configuration/config/src/country.tsv
 """
+
+import functools
 import itertools
 import re
+from collections import defaultdict
+from collections.abc import Iterable
 
 import phonenumbers
 from phonenumbers import PhoneMetadata
 
+DIGITS = "0123456789"
 # Shorter numbers are extensions or service codes, and are not normalised.
 NATIONAL_DIGITS_MIN = 5
+# Longer international prefixes select a carrier, and pass as dialled.
+PREFIX_DIGITS_MAX = 5
+# Emergency services that the library lacks, such as coast guards and relay services for the deaf.
+FURTHER_EMERGENCY = {
+    "ES": ["061", "062", "080", "091", "092"],
+    "FR": ["114", "115", "119", "191", "196", "197"],
+    "IT": ["1530"],
+    "JP": ["118"],
+}
 
 
-def national_pattern(plan):
+def numbers_of_length(length: int) -> Iterable[str]:
+    return ("".join(digits) for digits in itertools.product(DIGITS, repeat=length))
+
+
+@functools.cache
+def matching(pattern: str, lengths: tuple[int, ...]) -> list[str]:
+    """All numbers of these lengths that match the pattern."""
+    compiled = re.compile(pattern)
+    return [number for length in lengths for number in numbers_of_length(length) if compiled.fullmatch(number)]
+
+
+def one_of(prefixes: Iterable[str]) -> str:
+    """A regular expression for these prefixes, the longest first. Similar prefixes share a character class."""
+    last_digits: dict[str, str] = defaultdict(str)
+    for prefix in sorted(prefixes, key=lambda prefix: (-len(prefix), prefix)):
+        last_digits[prefix[:-1]] += prefix[-1]
+    next_to_last: dict[tuple[int, str, str], str] = defaultdict(str)
+    for head, digits in last_digits.items():
+        next_to_last[len(head), head[:-1], digits] += head[-1:]
+    return "|".join(head + digit_class(middle) + digit_class(last) for (_, head, last), middle in next_to_last.items())
+
+
+def digit_class(digits: str) -> str:
+    if digits == DIGITS:
+        return r"\d"
+    return digits if len(digits) <= 1 else f"[{digits}]"
+
+
+def any_digits(low: int, high: int) -> str:
+    return rf"\d{{{low}}}" if low == high else rf"\d{{{low},{high}}}"
+
+
+def by_first_digits(pattern: str, lengths: list[int]) -> str:
+    """A regular expression for the numbers of a plan, by their first two digits and their lengths."""
+    compiled = re.compile(pattern)
+    ranges: dict[tuple[int, int], list[str]] = defaultdict(list)
+    for head in numbers_of_length(2):
+        samples = [head + more for more in numbers_of_length(2)]
+        found = [length for length in lengths if any(compiled.fullmatch(it.ljust(length, "0")) for it in samples)]
+        for _, run in itertools.groupby(enumerate(found), key=lambda pair: pair[1] - pair[0]):
+            consecutive = [length for _, length in run]
+            ranges[consecutive[0], consecutive[-1]].append(head)
+    return "|".join(f"(?:{one_of(heads)}){any_digits(low - 2, high - 2)}" for (low, high), heads in ranges.items())
+
+
+def national_pattern(plan: PhoneMetadata) -> str:
     """A regular expression for a number as it is dialled within the country. Its capture follows the country code."""
     if plan.country_code == 1:
         return r"1?([2-9]\d{9})"
+    if plan.country_code == 55:
+        # In Brazil, two digits after the trunk prefix may select the long-distance carrier.
+        return r"0(?:[1-9]\d)?([1-9]\d{9,10})"
+    general = plan.general_desc
+    assert general and general.national_number_pattern
+    lengths = sorted(length for length in general.possible_length if length >= NATIONAL_DIGITS_MIN)
+    if not lengths:
+        return "-"
     if not plan.national_prefix:
         # Without a trunk prefix, only the numbering plan tells a national number from an extension.
-        return f"({plan.general_desc.national_number_pattern})"
-    lengths = [length for length in plan.general_desc.possible_length if length >= NATIONAL_DIGITS_MIN]
-    low, high = min(lengths) - 1, max(lengths) - 1
-    count = low if low == high else f"{low},{high}"
-    return rf"{plan.national_prefix}([1-9]\d{{{count}}})"
+        return f"({by_first_digits(general.national_number_pattern, lengths)})"
+    return f"{plan.national_prefix}([1-9]{any_digits(lengths[0] - 1, lengths[-1] - 1)})"
 
 
-def emergency_numbers(region):
+def emergency_numbers(region: str) -> list[str]:
     short = PhoneMetadata.short_metadata_for_region(region)
     if not short or not short.emergency:
         return []
-    pattern = re.compile(short.emergency.national_number_pattern)
+    assert short.general_desc and short.emergency.national_number_pattern
     lengths = short.emergency.possible_length or short.general_desc.possible_length
-    candidates = ("".join(digits) for length in lengths for digits in itertools.product("0123456789", repeat=length))
-    return [number for number in candidates if pattern.fullmatch(number)]
+    numbers = matching(short.emergency.national_number_pattern, tuple(lengths)) + FURTHER_EMERGENCY.get(region, [])
+    return sorted(set(numbers), key=lambda number: (len(number), number))
 
 
-print(f"# Generated by tests/scripts/countries.py from libphonenumber {phonenumbers.__version__}.")
-print("# Copyright The Libphonenumber Authors, Apache-2.0.")
-print("# country, calling code, international prefix, national number, emergency numbers")
-for region in sorted(phonenumbers.SUPPORTED_REGIONS):
-    plan = PhoneMetadata.metadata_for_region(region)
-    numbers = " ".join(emergency_numbers(region)) or "-"
-    print(region, plan.country_code, plan.international_prefix, national_pattern(plan), numbers, sep="\t")
+def main() -> None:
+    print(f"# Generated by tests/scripts/countries.py from the facts in libphonenumber {phonenumbers.__version__}.")
+    print("# Copyright The Libphonenumber Authors, Apache-2.0.")
+    print("# country, calling code, international prefix, national number, emergency numbers; - for none")
+    for region in sorted(phonenumbers.SUPPORTED_REGIONS):
+        plan = PhoneMetadata.metadata_for_region(region)
+        assert plan and plan.international_prefix
+        prefixes = matching(plan.international_prefix, tuple(range(1, PREFIX_DIGITS_MAX + 1)))
+        numbers = " ".join(emergency_numbers(region)) or "-"
+        print(region, plan.country_code, one_of(prefixes), national_pattern(plan), numbers, sep="\t")
+
+
+if __name__ == "__main__":
+    main()

@@ -12,6 +12,7 @@ const ADVICE_KEY: &str = "sbc-advice-bin";
 pub enum MissingSection {
     CdrFile,
     Cluster,
+    ClusterListen,
     History,
     Presence,
     Registrar,
@@ -36,6 +37,10 @@ impl MissingSection {
                 format!("{restart}\n\n[cdr]\nfile = \"/var/lib/sbc/cdr.jsonl\"")
             }
             MissingSection::Cluster => format!("{restart}\n\n{CLUSTER}"),
+            MissingSection::ClusterListen => String::from(
+                "Add this line to [cluster], with this machine's address, and restart the node:\n\n\
+                 listen = \"10.0.0.10:7000\"",
+            ),
             MissingSection::History => format!("{restart}\n\n[history]\ndays = 30"),
             MissingSection::Presence => format!("{reload}\n\n[presence]"),
             MissingSection::Registrar => String::from(

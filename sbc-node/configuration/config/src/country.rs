@@ -44,7 +44,7 @@ impl Country {
             Some(Country {
                 code: Some(code),
                 international_prefix,
-                national: Some((calling_code, national)),
+                national: (national != "-").then_some((calling_code, national)),
                 emergency: if emergency == "-" { USUAL_EMERGENCY } else { emergency },
             })
         })
@@ -66,6 +66,29 @@ impl Country {
         self.emergency.split(' ').collect()
     }
 
+    /// The rules that remove the prefix for an outside line from an emergency number, which callers dial by habit.
+    /// The prefix 9 counts only before 911 and 999, because 9112, for example, may well be an extension.
+    fn outside_line_rules(&self) -> String {
+        let all = self.emergency_numbers();
+        let mut rules = String::new();
+        for prefix in ["0", "9"] {
+            let mut numbers = all.clone();
+            numbers.retain(|number| prefix == "0" || ["911", "999"].contains(number));
+            // With a longer number, the prefix could make a national one.
+            numbers.retain(|number| number.len() <= 3);
+            numbers.retain(|number| !all.contains(&format!("{prefix}{number}").as_str()));
+            if !numbers.is_empty() {
+                let _ = writeln!(
+                    rules,
+                    "  {{ fields = [\"ruri\", \"to\"], match = '^{prefix}({})$', replace = \"$1\" }},   \
+                     # an emergency number after {prefix} for an outside line",
+                    numbers.join("|")
+                );
+            }
+        }
+        rules
+    }
+
     /// The sections `[admission]` and `[[class]]` of a new configuration.
     pub(crate) fn sections(&self) -> String {
         let origin =
@@ -76,9 +99,10 @@ impl Country {
             "# {origin}. No limit rejects a call to these numbers. The route \"emergency\" must list the same ones.\n\
              [admission]\nemergency = {}\n\n\
              # Trunks of this class have their numbers normalised to E.164, so routes see +4930123 however it was dialled.\n\
-             [[class]]\nname = \"e164\"\ntranslate-in = [\n  \
+             [[class]]\nname = \"e164\"\ntranslate-in = [\n{}  \
              {{ match = '^(?:{})([1-9]\\d{{4,}})$', replace = \"+$1\" }},\n",
             Value::from(self.emergency_numbers()),
+            self.outside_line_rules(),
             self.international_prefix,
         );
         match self.national {
@@ -128,6 +152,15 @@ mod tests {
             ("IT", "0612345678", "+390612345678"),
             ("ES", "912345678", "+34912345678"),
             ("AU", "00114930123456", "+4930123456"),
+            ("BR", "02111912345678", "+5511912345678"),
+            ("BR", "00214930123456", "+4930123456"),
+            ("RU", "84951234567", "+74951234567"),
+            ("JP", "0104930123456", "+4930123456"),
+            ("US", "9911", "911"),
+            ("GB", "9999", "999"),
+            ("DE", "0112", "112"),
+            ("DE", "9112", "9112"),
+            ("AU", "0000", "000"),
             ("HU", "0612345678", "+3612345678"),
             ("KZ", "8104930123456", "+4930123456"),
         ] {
@@ -142,7 +175,7 @@ mod tests {
     fn no_country_rewrites_an_emergency_number_or_an_extension() {
         assert_eq!(Country::all().count(), TABLE.lines().filter(|it| !it.starts_with('#')).count());
         for country in Country::all() {
-            for number in country.emergency_numbers().into_iter().chain(["101", "600"]) {
+            for number in country.emergency_numbers().into_iter().chain(["101", "600", "4711"]) {
                 assert_eq!(normalised(&country, number), number, "{:?}", country.code);
             }
         }

@@ -330,8 +330,10 @@ pub(super) fn convert(
     if let Some(path) = raw.users_file.as_ref().filter(|_| is_file_new) {
         cx.warning(path.span(), "the users file does not exist; sbcctl users add creates it");
     }
+    let (fixed, editable) = users::convert(cx, file, &policy);
     let source = Source {
-        fixed: users::convert(cx, file, &policy),
+        fixed,
+        editable,
         shared: Arc::default(),
         file: users_file,
         is_file_new,
@@ -340,6 +342,7 @@ pub(super) fn convert(
         realm: policy.auth.as_ref().map(|auth| auth.realm.clone()),
         algorithms: policy.auth.iter().flat_map(|auth| auth.algorithms.clone()).collect(),
     };
+    users::check_editable(cx, file, &source);
     let mut users = Users::default();
     match source.load() {
         Ok(loaded) => {

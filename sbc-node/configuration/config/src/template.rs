@@ -468,7 +468,7 @@ impl Template {
     pub fn values(&self, answers: &[String], country: &Country) -> Vec<(&'static str, String)> {
         let examples = self.questions.iter().map(|question| question.example);
         let mut values: Vec<_> = examples.zip(answers.iter().cloned()).collect();
-        // The cluster listens on the inside. A template without an inside has only one address.
+        // Further nodes connect on the inside. A template without an inside has only one address.
         let own = values.iter().find(|(example, _)| *example == OWN_ADDRESS.example).cloned();
         let has_inside = values.iter().any(|(example, _)| *example == INSIDE_ADDRESS.example);
         if let (Some((_, address)), false) = (own, has_inside) {

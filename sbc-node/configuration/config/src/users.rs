@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_core::registrar::{APPEARANCES_MAX, RegistrarPolicy, User, UserSettings, Users};
-use sbc_lists::users::RING_S;
+use sbc_lists::users::{RING_S, Row};
+use sbc_policy::users::Source;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -61,11 +62,59 @@ pub(super) struct UserText {
     /// `false`.
     #[serde(default)]
     foreign_callers: bool,
+    /// In a cluster, `sbcctl users` and the console can change or remove the user, and their change then
+    /// takes the place of this entry. It does not apply with `locked` or `foreign-callers`. Default: `false`.
+    #[serde(default)]
+    editable: bool,
 }
 
-/// The users of a file.
-pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &RegistrarPolicy) -> Users {
+impl UserText {
+    /// The cluster cannot store a lock or `foreign-callers`, so with these the entry stays in charge.
+    fn is_editable(&self, file: &raw::File) -> bool {
+        self.editable && file.cluster.is_some() && !self.locked && !self.foreign_callers
+    }
+
+    /// The entry in the form of a line of the users file. `user` and `aliases` are its converted values.
+    fn row(&self, policy: &RegistrarPolicy, user: User, aliases: &[Box<str>]) -> Row {
+        let realm = match (policy.tenants, &self.domain) {
+            (true, Some(domain)) => Some(domain.get_ref().to_ascii_lowercase()),
+            (true, None) => policy.domains.first().map(ToString::to_string),
+            (false, _) => policy.auth.as_ref().map(|auth| auth.realm.clone()),
+        };
+        let has_usual_addresses =
+            self.addresses.is_empty() && (policy.tenants || self.domain.is_none());
+        let addresses = if has_usual_addresses { Vec::new() } else { user.aors };
+        Row {
+            name: self.name.get_ref().clone(),
+            realm: realm.unwrap_or_default(),
+            md5: user.md5.map(String::from),
+            sha256: user.sha256.map(String::from),
+            addresses: addresses.into_iter().map(String::from).collect(),
+            aliases: aliases.iter().map(ToString::to_string).collect(),
+            caller_id: user.caller_id.map(String::from),
+            appearances: user.appearances.into(),
+            settings: user.settings.as_deref().cloned().unwrap_or_default(),
+        }
+    }
+}
+
+/// Reports editable users whose name or alias is taken.
+pub(super) fn check_editable(cx: &mut Context<'_>, file: &raw::File, source: &Source) {
+    let texts = file.user.iter().map(Spanned::get_ref);
+    let editable: Vec<&UserText> = texts.filter(|text| text.is_editable(file)).collect();
+    for (index, fault) in source.editable_faults() {
+        cx.problem(editable.get(index).map_or(0..0, |text| text.name.span()), fault);
+    }
+}
+
+/// The fixed users of a file, and its editable ones.
+pub(super) fn convert(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    policy: &RegistrarPolicy,
+) -> (Users, Vec<Row>) {
     let mut users = Users::default();
+    let mut editable = Vec::new();
     for text in &file.user {
         let text = text.get_ref();
         let name = text.name.get_ref().as_str();
@@ -85,12 +134,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
         } else {
             addresses(cx, &text.addresses, &domains)
         };
-        for alias in addresses(cx, &text.aliases, &domains) {
-            let Some(first) = aors.first() else { continue };
-            if !users.alias(&alias, first) {
-                cx.problem(text.name.span(), format!("the alias \"{alias}\" is taken"));
-            }
-        }
+        let aliases = addresses(cx, &text.aliases, &domains);
         let mut md5 = ha1(cx, text.ha1_md5.as_ref(), 32);
         let mut sha256 = ha1(cx, text.ha1_sha256.as_ref(), 64);
         let mut withdrawn = None;
@@ -112,6 +156,16 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
             appearances: appearances(cx, file, text),
             settings: settings(cx, text),
         };
+        if text.is_editable(file) {
+            editable.push(text.row(policy, user, &aliases));
+            continue;
+        }
+        for alias in aliases {
+            let Some(first) = user.aors.first() else { continue };
+            if !users.alias(&alias, first) {
+                cx.problem(text.name.span(), format!("the alias \"{alias}\" is taken"));
+            }
+        }
         let key = match domains.first().filter(|_| policy.tenants) {
             Some(domain) => format!("{name}@{domain}"),
             None => name.to_owned(),
@@ -121,7 +175,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
         }
     }
     super::queues::add_users(cx, file, policy, &mut users);
-    users
+    (users, editable)
 }
 
 /// The domains that a user belongs to.

@@ -168,6 +168,8 @@ async fn create_token(
         return Err(Status::invalid_argument("a token that lives 0 s is of no use"));
     }
     match handle(&context)?.create_join_token(ttl).await {
+        Err(sbc_cluster::JoinTokenError::NoChannel) => Err(MissingSection::ClusterListen
+            .refusal("other nodes cannot connect to this one, because [cluster] has no `listen`")),
         Ok(token) => Ok(pb::CreateTokenReply { token }),
         Err(error) => Err(Status::failed_precondition(error.to_string())),
     }

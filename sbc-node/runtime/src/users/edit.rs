@@ -343,11 +343,14 @@ impl Users {
     }
 }
 
-/// A user as the cluster or this node's file has it.
+/// A user as the cluster, an editable `[[user]]` or this node's file has it.
 async fn known(source: &Source, name: &str, realm: &str) -> Result<Option<Row>, UsersError> {
     let mut shared = source.shared.iter();
     if let Some(user) = shared.find(|user| user.name == name && user.realm == realm) {
         return Ok(user.row.clone());
+    }
+    if let Some(row) = source.editable.iter().find(|row| row.name == name && row.realm == realm) {
+        return Ok(Some(row.clone()));
     }
     let Some(path) = source.existing_file().cloned() else { return Ok(None) };
     let (name, realm) = (name.to_owned(), realm.to_owned());

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use sbc_config::{Config, Problem};
+use sbc_config::{Config, Problem, documents};
 use sbc_files::replace::{Access, replace_file};
 use sbc_versions::Bundle;
 
@@ -67,6 +67,13 @@ impl Follower {
             return Err(refused(conflict(version.number, &running.path)));
         }
         let config = load_as_version(&file, &file, &in_force)?;
+        // The sections become the version as they are, so a placeholder would replace its secret.
+        if documents::with_secrets(&sections.bundle.document, "").is_err() {
+            return Err(refused(
+                "the file has placeholders for secrets, as `config show` and `config export` write them: \
+                 write the secrets, or use `sbcctl config apply`, which keeps the stored ones",
+            ));
+        }
         let bundle = Bundle { provisioned: in_force.provisioned, ..sections.bundle };
         let former = NodeFile { text: &running.sources.text, ..file };
         let needs_machine_part = former.load_with(&bundle).is_err();

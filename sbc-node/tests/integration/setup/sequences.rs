@@ -234,6 +234,26 @@ fn a_queue_or_a_tenant_leaves_the_numbers_of_the_pbx_alone() {
 }
 
 #[test]
+fn phones_without_a_pbx_get_a_carrier_with_an_emergency_route_in_any_order() {
+    let orders = [["twilio", "tenant", "queue", "bot"], ["bot", "queue", "tenant", "twilio"]];
+    let [first, last] = orders.map(|additions| {
+        let mut site = Site::new("phones", " --country US");
+        for addition in additions {
+            site.said += &init_with(&format!("--add {addition}"), &site.file);
+        }
+        let mut calls = site.calls(&["911".to_owned(), "9911".to_owned()]);
+        calls.retain(|(from, ..)| from == "phones");
+        assert_eq!(
+            Vec::from_iter(site.play(&calls).into_values()),
+            ["to twilio as 911, 200 OK"; 4]
+        );
+        assert_eq!(site.names("route")[0], "emergency");
+        site.ways()
+    });
+    assert_eq!(first, last);
+}
+
+#[test]
 fn a_later_user_is_reached_by_its_name_and_its_did_whatever_they_are() {
     for (template, carrier) in [("office", "provider"), ("carriers", "carrier-2")] {
         let mut site = Site::new(template, " --country DE");

@@ -16,11 +16,16 @@ fn office(dir: &Path) -> String {
     let answers = ["office", "127.0.0.1", "", "", "127.0.0.2", "127.0.0.3", "4930555100", "pw", ""];
     let (code, out) = init(&dir.join("first.toml"), &[&answers[..], &[""]].concat());
     assert!(code == 0 && out.contains("emergency numbers are 112, 911"), "{out}");
-    std::fs::read_to_string(dir.join("first.toml")).unwrap()
+    let file = dir.join("first.toml");
+    let text = std::fs::read_to_string(file).unwrap();
+    let table: toml::Table = text.parse().unwrap();
+    assert!(table["cluster"].get("listen").is_none(), "a single node opens the cluster's port");
+    text
 }
 
 /// Starts a node with its own name, ports and folder, as another machine would have them.
 fn start(dir: &Path, name: &str, text: &str, cluster: SocketAddr) -> Node {
+    let text = text.replace("# listen = ", "listen = ");
     let mut text = text.replace("127.0.0.1:7000", &cluster.to_string());
     for port in [5060, 5070, 8080] {
         text = text.replace(&format!("127.0.0.1:{port}"), &free_local().to_string());
@@ -111,6 +116,12 @@ fn its_commands_work_at_once_and_an_edit_of_its_file_becomes_a_version() {
     node = started(&node.dir);
     eventually("the edit after a restart", || shows(&node, "max-calls = 12").then_some(()));
 
+    // The placeholder of an export does not replace a secret.
+    edit(&node, "password = \"pw\"", "password = \"<secret>\"");
+    let (code, said) = ctl(&node, "config reload");
+    assert!(code == 1 && said.contains("placeholders"), "{said}");
+    edit(&node, "password = \"<secret>\"", "password = \"pw\"");
+
     // A trunk comes and goes together with its interface.
     let added = format!(
         "[[interface]]\nname = \"lab\"\nlisten = \"udp://{}\"\n[[trunk]]\nname = \"lab\"\n\
@@ -136,6 +147,30 @@ fn its_commands_work_at_once_and_an_edit_of_its_file_becomes_a_version() {
     edit(&node, "max-calls = 13 ", "max-calls = 14 ");
     succeeds(&node, "config reload");
     assert!(shows(&node, "max-calls = 14"));
+}
+
+#[test]
+fn its_phones_can_be_edited_and_a_later_edit_of_their_entries_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = first_node(dir.path(), free_local());
+    let before = succeeds(&node, "users export");
+    succeeds(&node, "users passwd 101");
+    assert_ne!(succeeds(&node, "users export"), before);
+    succeeds(&node, "users remove 102");
+    let after = succeeds(&node, "users export");
+    assert!(after.contains("\n101,") && !after.contains("\n102,"), "{after}");
+
+    edit(&node, "name = \"101\"\n", "name = \"101\"\ncaller-id = \"+4930555101\"\n");
+    let said = succeeds(&node, "config reload");
+    assert!(said.contains("this edit has no effect"), "{said}");
+    node.terminate();
+    node = started(&node.dir);
+    eventually("the edited users", || (ctl(&node, "users export").1 == after).then_some(()));
+
+    // A lock in the configuration has precedence.
+    edit(&node, "name = \"101\"\n", "name = \"101\"\nlocked = true\n");
+    succeeds(&node, "config reload");
+    assert!(succeeds(&node, "users list").contains("configuration"));
 }
 
 #[test]

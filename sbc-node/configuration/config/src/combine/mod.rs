@@ -58,9 +58,13 @@ fn listens(interface: &Table, scheme: &str) -> bool {
     texts(interface, "listen").iter().any(|address| address.starts_with(scheme))
 }
 
-/// The trunk or group for outside numbers: the target of the PBX's last route, or else the trunk `carrier`.
+/// The trunk or group for outside numbers: the target of the PBX's last route, or without a PBX the trunk `carrier`
+/// or the target of emergency calls.
 fn outward(table: &Table) -> Option<&str> {
-    let Some(pbx) = pbx(table) else { return named(table, "trunk", "carrier").map(|_| "carrier") };
+    let Some(pbx) = pbx(table) else {
+        let of_emergency = || texts(named(table, "route", EMERGENCY_ROUTE)?, "target").pop();
+        return named(table, "trunk", "carrier").map(|_| "carrier").or_else(of_emergency);
+    };
     let routes = entries(table, "route").filter(|route| texts(route, "source").contains(&pbx));
     routes.filter_map(|route| texts(route, "target").pop()).last()
 }
@@ -109,7 +113,17 @@ fn with_source(text: &str, trunk: &str, chosen: impl Fn(&Table) -> bool) -> Resu
 /// # Errors
 /// The result is not TOML, as when `text` writes its trunks or routes as one array.
 fn joined(text: &str, first: &str, last: &str) -> Result<String, String> {
-    let (head, routes) = text.split_at(first_route(text));
+    joined_at(text, first_route(text), first, last)
+}
+
+/// `text` with `route` in front of all its routes, barring and those of tenants included.
+fn with_foremost_route(text: &str, route: &str) -> Result<String, String> {
+    let first = text.find("\n[[route]]").map(|at| above_comment(text, at + 1));
+    joined_at(text, first.unwrap_or(text.len()), route, "")
+}
+
+fn joined_at(text: &str, at: usize, first: &str, last: &str) -> Result<String, String> {
+    let (head, routes) = text.split_at(at);
     let parts = [head, first, routes, last].map(str::trim_end);
     let all = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n\n") + "\n";
     parse(&all).map_err(|why| format!("the addition does not fit the form of the file: {why}"))?;
@@ -125,7 +139,11 @@ fn first_route(text: &str) -> usize {
         !keys.any(|line| ["tenant", "reject", &emergency].iter().any(|key| line.starts_with(key)))
     };
     let mut routes = text.match_indices("\n[[route]]").map(|(at, _)| at + 1);
-    let Some(mut at) = routes.find(is_common) else { return text.len() };
+    routes.find(is_common).map_or(text.len(), |at| above_comment(text, at))
+}
+
+/// The offset of the comment directly above the line at `at`; `at` if there is none.
+fn above_comment(text: &str, mut at: usize) -> usize {
     while let Some(line) = text[..at].trim_end_matches('\n').rsplit('\n').next()
         && line.starts_with('#')
         && text[..at].ends_with(&format!("{line}\n"))

@@ -9,7 +9,7 @@ use toml_edit::{Array, Item, value};
 
 use super::{
     BOT, CLASS, EMERGENCY_ROUTE, editable, entries, external_trunks, is_emergency_route, joined,
-    listens, named, numbers, outward, parse, pbx, texts, with_source,
+    listens, named, numbers, outward, parse, pbx, texts, with_foremost_route, with_source,
 };
 use crate::template::{Kind, free_extensions};
 
@@ -103,6 +103,47 @@ impl Part {
     }
 }
 
+/// Whether `table` has phones, and no trunk to a PBX or to the outside.
+pub(super) fn has_only_phones(table: &Table) -> bool {
+    let site = Site::of(table);
+    let mut trunks = entries(table, "trunk").flat_map(|trunk| texts(trunk, "name"));
+    !site.phones.is_empty() && trunks.all(|trunk| trunk == BOT || site.phones.contains(&trunk))
+}
+
+/// `text` with the routes that its phones and its bot would have got if the trunk `carrier` had been there first.
+pub(super) fn with_first_carrier(text: &str, carrier: &str) -> Result<String, String> {
+    let table = parse(text)?;
+    let site = Site::of(&table);
+    let mut new = Addition { table: &table, first: String::new(), last: String::new() };
+    let (callers, carrier) = ([&site.phones[..], &site.bot].concat(), [carrier]);
+    new.first += &new.route("did-to-phones", &carrier, FOR_DIDS, &site.phones);
+    let bot = named(&table, "trunk", BOT).and_then(|trunk| trunk.get("bot")?.as_table());
+    let mut dids = bot.map(|bot| texts(bot, "numbers")).unwrap_or_default();
+    dids.retain(|number| number.starts_with('+'));
+    if !dids.is_empty() {
+        new.first += &new.route("bot-in", &carrier, &one_of(&dids), &site.bot);
+    }
+    new.last +=
+        "# The carrier knows no extensions: give each user one of your numbers as its caller-id.\n";
+    for trunk in &callers {
+        new.last += &new.route(&format!("{trunk}-out"), &[trunk], "", &carrier);
+    }
+    let mut document = editable(&joined(text, &new.first, &new.last)?)?;
+    let routes = document.get_mut("route").and_then(Item::as_array_of_tables_mut);
+    for route in routes.into_iter().flat_map(|routes| routes.iter_mut()) {
+        let name = route.get("name").and_then(Item::as_str).unwrap_or_default();
+        let is_short = name.ends_with("-short") && route.contains_key("tenant");
+        if is_short && route.remove("reject").is_some() {
+            route["target"] = value(carrier[0]);
+        }
+    }
+    if site.emergency.is_empty() {
+        return Ok(document.to_string());
+    }
+    let emergency = new.route(EMERGENCY_ROUTE, &callers, &one_of(&site.emergency), &carrier);
+    with_foremost_route(&document.to_string(), &emergency)
+}
+
 /// The parties of a configuration. A list is empty if it lacks that party.
 struct Site<'t> {
     table: &'t Table,
@@ -164,11 +205,13 @@ impl<'t> Site<'t> {
              [[trunk]]\nname = \"{PHONES}\"\n{class}interface = {interface}\n\n\
              # In each phone, enter {domain} as server (or domain), its user name and its password.\n\
              [registrar]\ntrunk = \"{PHONES}\"\ndomains = [\"{domain}\"]\n\n\
+             # The first users. Add and change users with `sbcctl users` or the console, whose changes replace these entries.\n\
              # A password is stored as HA1, the MD5 sum of name:domain:password.\n"
         );
         for name in free_extensions(1, |number| self.emergency.contains(&number)) {
             let ha1 = (choices.ha1)(&name, domain);
-            new.first += &format!("[[user]]\nname = \"{name}\"\nha1-md5 = \"{ha1}\"\n\n");
+            new.first +=
+                &format!("[[user]]\nname = \"{name}\"\nha1-md5 = \"{ha1}\"\neditable = true\n\n");
         }
         let phones = [PHONES];
         self.add_emergency(new, PHONES);
@@ -203,7 +246,7 @@ impl<'t> Site<'t> {
             let ha1 = (choices.ha1)(name, &domain);
             new.first += &format!(
                 "[[user]]\nname = \"{name}\"\ndomain = \"{domain}\"\nha1-md5 = \"{ha1}\"\n\
-                 aliases = \"{numbers}{name}\"\ncaller-id = \"{numbers}{name}\"\n\n"
+                 aliases = \"{numbers}{name}\"\ncaller-id = \"{numbers}{name}\"\neditable = true\n\n"
             );
         }
         let (name, phones) = (domain.replace('.', "-"), &self.phones);
@@ -303,9 +346,9 @@ impl<'t> Site<'t> {
         WITH_EXTENSION.into_iter().try_for_each(|kind| self.check_free(kind, number))
     }
 
-    /// Numbers with 0 or + in front go to the outside, and all others to the PBX.
+    /// Numbers with 0 or + in front go to the outside, and all others to the PBX if there is one.
     fn add_outgoing(&self, new: &mut Addition<'_>, trunk: &str) {
-        let outside = "ruri = [\"0\", \"+\"]\n";
+        let outside = if self.pbx.is_empty() { "" } else { "ruri = [\"0\", \"+\"]\n" };
         new.last += &new.route(&format!("{trunk}-out"), &[trunk], outside, &self.outward);
         new.last += &new.route(&format!("{trunk}-to-pbx"), &[trunk], "", &self.pbx);
     }

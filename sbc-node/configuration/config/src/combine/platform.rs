@@ -1,10 +1,12 @@
 //! Adds a cloud platform.
 //!
 //! The configuration keeps everything that it has. Of the platform's template it gets the trunk, an
-//! interface with TLS if it has none, and the routes between the platform and its PBX.
+//! interface with TLS if it has none, and the routes between the platform and its PBX. Phones without a
+//! PBX can get a platform that is a carrier.
 
 use toml::Table;
 
+use super::part::{has_only_phones, with_first_carrier};
 use super::{
     BOT, CLASS, entries, external_trunks, is_emergency_route, joined, listens, named, parse, pbx,
     texts, with_source,
@@ -41,7 +43,6 @@ pub fn with_platform(
         );
     }
     let pbx = pbx(&table);
-    let pbx = pbx.ok_or("there is no trunk \"pbx\" that the platform could be connected with")?;
     let secure = entries(&table, "interface").find(|one| listens(one, "tls://"));
     let secure = secure.and_then(|one| one.get("name")?.as_str());
     let interface = secure.unwrap_or(INTERFACE);
@@ -69,7 +70,9 @@ pub fn with_platform(
         } else if let Some(route) = entries(&read, "route").find(|it| is_emergency_route(it)) {
             // The users of Teams make emergency calls, whereas a carrier such as Twilio takes them.
             has_users = texts(route, "source") == [name];
-        } else if let Some(route) = of("route").filter(|route| route.ends_with(name)) {
+        } else if let Some(route) = of("route").filter(|route| route.ends_with(name))
+            && let Some(pbx) = pbx
+        {
             let part = part.replace("\"pbx\"", &format!("\"{pbx}\""));
             match route.starts_with("to-") {
                 // The routes of the configuration take all other numbers.
@@ -80,6 +83,14 @@ pub fn with_platform(
                 false => after.push_str(&part),
             }
         }
+    }
+    if pbx.is_none() {
+        if has_users || !has_only_phones(&table) {
+            return Err(
+                "there is no trunk \"pbx\" that the platform could be connected with".to_owned()
+            );
+        }
+        return with_first_carrier(&joined(text, "", &after)?, name);
     }
     let is_shared =
         |route: &Table| is_for_dids(&table, route) || (has_users && is_emergency_route(route));

@@ -1,4 +1,5 @@
-//! Names the users that differ although the documents do not show it: those of the users file.
+//! Names the users that differ although the documents do not show it: those of the users file. Also names
+//! edits of `[[user]]` that have no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,20 +11,51 @@ use crate::Config;
 /// The most users that one line names.
 const NAMES_MAX: usize = 10;
 
-/// One line for each tenant and kind of change.
 pub(super) fn changes(old: &Config, new: &Config) -> Vec<Change> {
+    let mut changes = unwritten_changes(old, new);
+    changes.extend(overridden_edits(old, new));
+    changes
+}
+
+/// One line for each editable `[[user]]` that is added, changed or deleted, although the cluster has replaced it.
+fn overridden_edits(old: &Config, new: &Config) -> Vec<Change> {
+    let (Some(before), Some(after)) = (&old.users, &new.users) else { return Vec::new() };
+    let mut edited = BTreeSet::new();
+    for (one, other) in [(before, after), (after, before)] {
+        let rows = one.editable.iter().filter(|row| !other.editable.contains(row));
+        edited.extend(rows.map(|row| (&row.name, &row.realm)));
+    }
+    let what = "this edit has no effect, because `sbcctl users` or the console has changed or removed the \
+                user: make it there";
+    let mut changes = Vec::new();
+    for user in before.shared.iter() {
+        let (name, realm) = (&user.name, &user.realm);
+        if edited.contains(&(name, realm)) && !after.is_fixed(name, realm) {
+            let place = format!("user \"{}\"", before.key(name, realm));
+            changes.push(Change { place, what: what.to_owned(), restart: false });
+        }
+    }
+    changes
+}
+
+/// One line for each tenant and kind of change.
+fn unwritten_changes(old: &Config, new: &Config) -> Vec<Change> {
     let (Some(before), Some(after)) = (&old.registrar, &new.registrar) else { return Vec::new() };
     let (before, after) = (&*before.users, &*after.users);
     if before == after {
         return Vec::new();
     }
-    let is_written = |config: &Config, key| {
-        config.users.as_ref().is_some_and(|source| source.fixed.get(key).is_some())
+    let sources = || old.users.iter().chain(&new.users);
+    let editable: BTreeSet<String> = sources()
+        .flat_map(|source| source.editable.iter().map(|row| source.key(&row.name, &row.realm)))
+        .collect();
+    let is_written = |key: &str| {
+        editable.contains(key) || sources().any(|source| source.fixed.get(key).is_some())
     };
     let with_other_aliases = with_other_aliases(before, after);
     let keys: BTreeSet<&str> = before.iter().chain(after.iter()).map(|(key, _)| key).collect();
     let mut found: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for key in keys.into_iter().filter(|key| !is_written(old, key) && !is_written(new, key)) {
+    for key in keys.into_iter().filter(|key| !is_written(key)) {
         let what = match (before.get(key), after.get(key)) {
             (None, _) => "added",
             (_, None) => "removed",

@@ -39,8 +39,10 @@ pub struct SharedUser {
 /// credentials.
 #[derive(Clone)]
 pub struct Source {
-    /// The users of `[[user]]`.
+    /// The users of `[[user]]` that only the configuration can change.
     pub fixed: Users,
+    /// The users of `[[user]]` with `editable`. The cluster can replace or remove them, like users of the file.
+    pub editable: Vec<Row>,
     /// The users of the cluster.
     pub shared: Arc<Vec<SharedUser>>,
     pub file: Option<PathBuf>,
@@ -99,7 +101,8 @@ impl Source {
         read.map_err(|e| Faults::whole(format!("{}: {e}", path.display())))
     }
 
-    /// The users of the file that the cluster has not replaced or removed, then those of the cluster.
+    /// The editable users and the users of the file that the cluster has not replaced or removed, then the
+    /// users of the cluster.
     ///
     /// # Errors
     /// The faults of the file.
@@ -107,7 +110,8 @@ impl Source {
         let (rows, faults) = file::rows(&self.text()?);
         let shared: HashSet<(&str, &str)> =
             self.shared.iter().map(|user| (&*user.name, &*user.realm)).collect();
-        let mut rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
+        let of_file = rows.into_iter().map(|(_, row)| row);
+        let mut rows: Vec<Row> = self.editable.iter().cloned().chain(of_file).collect();
         rows.retain(|row| !shared.contains(&(&*row.name, &*row.realm)));
         rows.extend(self.shared.iter().filter_map(|user| user.row.clone()));
         faults.or(rows)
@@ -127,6 +131,12 @@ impl Source {
         let mut users = self.fixed.clone();
         let shared: HashSet<(&str, &str)> =
             self.shared.iter().map(|user| (&*user.name, &*user.realm)).collect();
+        for row in &self.editable {
+            if !shared.contains(&(&*row.name, &*row.realm)) {
+                // The configuration has reported the faults of these rows.
+                _ = self.add(&mut users, row.clone());
+            }
+        }
         for (line, row) in rows {
             if shared.contains(&(&*row.name, &*row.realm)) {
                 continue;
@@ -146,7 +156,19 @@ impl Source {
         faults.or(Loaded { users, algorithms })
     }
 
-    /// Whether the configuration has this user.
+    /// The faults of the editable users, each with the index of its user.
+    pub fn editable_faults(&self) -> Vec<(usize, String)> {
+        let mut faults = Vec::new();
+        let mut users = self.fixed.clone();
+        for (index, row) in self.editable.iter().enumerate() {
+            if let Err(fault) = self.add(&mut users, row.clone()) {
+                faults.push((index, fault));
+            }
+        }
+        faults
+    }
+
+    /// Whether only the configuration can change this user.
     pub fn is_fixed(&self, name: &str, realm: &str) -> bool {
         self.fixed.get(&self.key(name, realm)).is_some()
     }
