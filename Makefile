@@ -78,7 +78,7 @@ test-interconnect: ## only AMR, Diameter, SMS, XMPP, MSRP, SCTP, RabbitMQ, TURN 
 	@tests/scripts/deps.sh interconnect
 	@tests/scripts/test.sh --all e2e interconnect::
 
-test-systemd test-kubelets: export FORMER ?= 27c6186
+test-systemd test-kubelets: export FORMER ?= e1139e4
 test-systemd: ## the package under systemd with calls up, from the last release FORMER on (FORMER_BIN: its binaries)
 	@tests/scripts/deps.sh systemd
 	$(CACHED) debug cargo build --workspace --lib --bins --tests
