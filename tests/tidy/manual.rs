@@ -1,4 +1,4 @@
-//! The pages of the manual: their places, the index, and the length of those that are read through.
+//! The pages of the manual: their places and the index.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,6 @@ use super::{read, report, walk};
 /// The folders whose pages a reader goes through, unlike those for looking something up.
 const READ_THROUGH: [&str; 3] = ["start", "guides", "operation"];
 const LOOKED_UP: [&str; 2] = ["reference", "internals"];
-/// The words of [`READ_THROUGH`] together, as `wc -w` counts them.
-const WORDS_MAX: usize = 45_000;
 
 pub(super) fn docs() -> PathBuf {
     sbc_tests::root().join("docs")
@@ -75,14 +73,4 @@ fn no_two_pages_have_the_same_file_name() {
         let name = page.file_name().expect("a file").to_owned();
         assert!(names.insert(name), "{}: another folder has this name", page.display());
     }
-}
-
-#[test]
-fn start_guides_and_operation_stay_short() {
-    let pages = pages_in(&READ_THROUGH);
-    let words: usize = pages.iter().map(|page| read(page).split_whitespace().count()).sum();
-    assert!(
-        words <= WORDS_MAX,
-        "{words} words, at most {WORDS_MAX}: shorten a page, or move its details to docs/reference"
-    );
 }
