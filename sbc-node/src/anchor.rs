@@ -319,6 +319,7 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
         quality: side.quality,
         fax: side.fax,
         converted: None,
+        is_receive_only: false,
     };
     StreamStats { a: side(&stats.a), b: side(&stats.b), kernel: stats.kernel }
 }

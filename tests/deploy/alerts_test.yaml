@@ -40,6 +40,7 @@ tests:
       - {series: 'sbc_named_alarms{instance="n1", kind="calls", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="asr", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="mos", name="carrier"}', values: '1x180'}
+      - {series: 'sbc_named_alarms{instance="n1", kind="no-audio", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="node", name="n2"}', values: '1x180'}
       - {series: 'process_open_fds{instance="n1"}', values: '81x180'}
       - {series: 'process_max_fds{instance="n1"}', values: '100x180'}
@@ -57,6 +58,7 @@ tests:
           - {labels: '{alertname="SbcCallsFailing"}', value: 1}
           - {labels: '{alertname="SbcAsrFallen"}', value: 1}
           - {labels: '{alertname="SbcBadAudio"}', value: 1}
+          - {labels: '{alertname="SbcNoAudio"}', value: 1}
           - {labels: '{alertname="SbcRegistrationLost"}', value: 1}
           - {labels: '{alertname="SbcCertificateExpires"}', value: 1}
           - {labels: '{alertname="SbcRecordingDiskFilling"}', value: 1}

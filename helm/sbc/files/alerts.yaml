@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "trunk {{ $labels.name }}: most calls have bad audio from it"
           runbook_url: docs/operation/runbook.md#sbcbadaudio
+      - alert: SbcNoAudio
+        expr: max by (name) (sbc_named_alarms{kind="no-audio"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "trunk {{ $labels.name }}: most calls have no audio from it"
+          runbook_url: docs/operation/runbook.md#sbcnoaudio
       - alert: SbcRegistrationLost
         expr: max by (instance, trunk) (sbc_trunk_registrations_lost) > 0
         for: 1m

@@ -127,6 +127,11 @@ kinds! {
     /// - `trunk NAME: calls have bad audio from it:` …: most of the latest calls had a MOS below
     ///   `min-mos`
     Mos = "mos", "SbcBadAudio";
+    /// Most calls of a trunk have one-way audio or none.
+    ///
+    /// - `trunk NAME: calls have no audio from it:` …: most of the latest calls had one-way audio or
+    ///   none, because no RTP came from this trunk
+    NoAudio = "no-audio", "SbcNoAudio";
     /// Another node of the cluster is down.
     ///
     /// - `node NAME: is down`, `cannot be reached`: another node of the cluster is lost
@@ -233,10 +238,12 @@ impl AlarmKind {
     }
 
     pub fn is_critical(self) -> bool {
-        use AlarmKind::{Calls, Cloud, Link, Node, Quorum, Records, Registration, Shard, Trunk};
+        use AlarmKind::{
+            Calls, Cloud, Link, NoAudio, Node, Quorum, Records, Registration, Shard, Trunk,
+        };
         matches!(
             self,
-            Records | Quorum | Link | Cloud | Registration | Trunk | Calls | Node | Shard
+            Records | Quorum | Link | Cloud | Registration | Trunk | Calls | NoAudio | Node | Shard
         )
     }
 }

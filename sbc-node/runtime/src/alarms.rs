@@ -180,6 +180,7 @@ impl Evidence {
             AlarmKind::Calls
             | AlarmKind::Asr
             | AlarmKind::Mos
+            | AlarmKind::NoAudio
             | AlarmKind::Quorum
             | AlarmKind::Configuration
             | AlarmKind::Rates

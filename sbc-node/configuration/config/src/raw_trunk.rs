@@ -326,7 +326,7 @@ pub(super) struct Trunk {
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) ring_timeout: Option<Span>,
     /// The alarms about its calls that are never raised: any of `"calls-to"`, `"calls-from"`,
-    /// `"asr"`, `"mos"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
+    /// `"asr"`, `"mos"`, `"no-audio"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
     #[serde(default)]
     pub(super) mute_alarms: Vec<CallCheck>,
     /// The thresholds of those alarms.

@@ -48,7 +48,7 @@ pub(super) struct Search {
     /// The caller's final status; 3 to 6 for a whole class.
     #[arg(long)]
     status: Option<u32>,
-    /// A word of the column CAUSE, or of `cause` or `refusal` in CDRs.
+    /// A word of the column CAUSE, or of `cause` or `refusal` in CDRs; or `bad-audio`, `missing-audio` or `dropped`.
     #[arg(long)]
     cause: Option<String>,
     /// Only calls whose MOS is below this, such as 3.5.

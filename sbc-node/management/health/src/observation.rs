@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy};
-use sbc_core::media::Mos;
+use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy, LegAudio};
 use sbc_core::routing::RejectCause;
 use tokio::sync::mpsc;
 
@@ -36,8 +35,8 @@ pub enum Fate {
 pub enum Observation {
     CallTo(Fate),
     CallFrom(Fate),
-    /// The mean MOS of the audio from the trunk, in a call that has ended.
-    Audio(Mos),
+    /// The audio from the trunk, in a call that has ended.
+    Audio(LegAudio),
 }
 
 /// An observation with the name of its trunk.
@@ -70,13 +69,8 @@ impl Observer {
             }
             return self.attempts(&cdr.attempts, Some(cdr));
         }
-        if let Some(quality) = cdr.media.iter().find_map(|stream| stream.a.quality) {
-            self.send(&cdr.a.trunk, Observation::Audio(quality.mean));
-        }
-        if let Some(leg) = cdr.leg_to_trunk()
-            && let Some(quality) = cdr.media.iter().find_map(|stream| stream.b.quality)
-        {
-            self.send(&leg.trunk, Observation::Audio(quality.mean));
+        for (leg, audio) in cdr.audio() {
+            self.send(&leg.trunk, Observation::Audio(audio));
         }
     }
 

@@ -43,11 +43,17 @@ pub enum CallCheck {
     CallsFrom,
     Asr,
     Mos,
+    NoAudio,
 }
 
 impl CallCheck {
-    pub const ALL: [CallCheck; 4] =
-        [CallCheck::CallsTo, CallCheck::CallsFrom, CallCheck::Asr, CallCheck::Mos];
+    pub const ALL: [CallCheck; 5] = [
+        CallCheck::CallsTo,
+        CallCheck::CallsFrom,
+        CallCheck::Asr,
+        CallCheck::Mos,
+        CallCheck::NoAudio,
+    ];
 
     /// Its name in the file, between nodes, and in the id of its alarm.
     pub fn name(self) -> &'static str {
@@ -56,6 +62,7 @@ impl CallCheck {
             CallCheck::CallsFrom => "calls-from",
             CallCheck::Asr => "asr",
             CallCheck::Mos => "mos",
+            CallCheck::NoAudio => "no-audio",
         }
     }
 }

@@ -19,7 +19,12 @@ use crate::term::{self, Party};
 use crate::totals::{INBOUND, OUTBOUND};
 
 /// A MOS below this is bad, in hundredths.
-const BAD_MOS: u64 = 350;
+pub(crate) const BAD_MOS: u64 = 350;
+
+/// The causes by which a search finds the calls behind the totals of the same names.
+pub(crate) const BAD_AUDIO: &str = "bad-audio";
+const MISSING_AUDIO: &str = "missing-audio";
+const DROPPED: &str = "dropped";
 
 /// A MOS in hundredths.
 #[expect(clippy::cast_possible_truncation, reason = "the value is between 0 and 1,000")]
@@ -112,7 +117,21 @@ impl<'a> Record<'a> {
 
     /// The worst MOS of these sides, in hundredths.
     fn score(&self, sides: &[Side]) -> Option<u64> {
+        if self.lacks_audio(sides) {
+            return Some(hundredths(story::MISSING_AUDIO_MOS));
+        }
         sides.iter().filter_map(|side| self.media(*side)?.mos).map(hundredths).min()
+    }
+
+    fn lacks_audio(&self, sides: &[Side]) -> bool {
+        sides.iter().any(|side| story::lacks_audio(&self.cdr, *side))
+    }
+
+    fn has_bad_audio(&self, sides: &[Side]) -> bool {
+        // Without a finding, the rules for bad audio have been asked already.
+        self.score(sides).is_some_and(|score| score < BAD_MOS)
+            || (self.has_finding()
+                && sides.iter().any(|side| story::has_bad_audio(&self.cdr, *side)))
     }
 
     pub(crate) fn shape(&self) -> Shape {
@@ -124,7 +143,10 @@ impl<'a> Record<'a> {
             .map(AttemptCause::as_str)
             .chain(cdr.cause.as_ref().map(EndCause::as_str))
             .chain(cdr.refusal.as_ref().map(RejectCause::as_str))
-            .chain(self.finding.as_ref().map(|finding| finding.kind.as_str()));
+            .chain(self.finding.as_ref().map(|finding| finding.kind.as_str()))
+            .chain(self.has_bad_audio(&Side::BOTH).then_some(BAD_AUDIO))
+            .chain(self.lacks_audio(&Side::BOTH).then_some(MISSING_AUDIO))
+            .chain(story::was_dropped(cdr).then_some(DROPPED));
         Shape {
             outcome: self.outcome.as_str(),
             status: cdr.status.into(),
@@ -298,6 +320,9 @@ impl<'a> Record<'a> {
             sums.scores = 1;
             sums.bad_scores = u64::from(score < BAD_MOS);
         }
+        sums.bad_audio = self.has_bad_audio(sides).into();
+        sums.missing_audio = self.lacks_audio(sides).into();
+        sums.dropped = story::was_dropped(cdr).into();
         for sent in sides.iter().filter_map(|side| self.media(*side)) {
             sums.packets = sums.packets.saturating_add(sent.packets);
             sums.lost = sums.lost.saturating_add(sent.lost);

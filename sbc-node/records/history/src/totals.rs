@@ -24,7 +24,7 @@ pub(crate) fn add(total: &mut pb::CallSums, more: &pb::CallSums) {
     each! {
         attempts, answered, effective, status_3xx, status_4xx, status_5xx, status_6xx, delay_ms,
         delays, duration_ms, score_hundredths, scores, bad_scores, packets, lost, jitter_us,
-        jitters, omitted, limited
+        jitters, omitted, limited, bad_audio, missing_audio, dropped
     }
 }
 

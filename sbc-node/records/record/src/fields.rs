@@ -149,6 +149,9 @@ macro_rules! cdr_fields {
                 [routing] first_node: Option<String> = IfAny(cdr.billing.first_node.as_deref()),
                 /// Makes this the [record of an SMS](sms-rules.md#records). Absent for calls.
                 [texts] sms: Option<Sms> = IfAny(cdr.billing.sms.as_ref()),
+                /// The trunks of the route that were not tried because they were disabled, full or down; 16 at
+                /// most. Absent if there were none, with the refusal `no-trunk`, and after a takeover.
+                [routing] skipped_trunks: Vec<UnusableTrunk> = IfAny(filled(&cdr.billing.skipped_trunks)),
             }
 
             /// An SMS
@@ -284,6 +287,9 @@ macro_rules! cdr_fields {
                 converted: Option<String> = sent.converted.map(|transcoding| transcoding.to_string()),
                 /// For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway). Otherwise `null`.
                 fax: Option<Fax> = sent.fax,
+                /// `true` if the SDPs never let this side send, as for the phones of a paging call. Otherwise
+                /// absent.
+                receive_only: bool = IfAny(sent.is_receive_only.then_some(true)),
             }
 
             /// A fax

@@ -11,6 +11,13 @@ use std::fmt;
 use media_types::{RecordingFault, Side};
 pub use sets::*;
 
+/// The time after the answer in which a side may not have begun to send audio, while the other one has.
+pub const ONE_WAY_AFTER_MS: u64 = 1_000;
+/// The time after the answer in which neither side may have begun to send audio.
+pub const NO_MEDIA_AFTER_MS: u64 = 3_000;
+/// The MOS with which missing audio counts in totals: the lowest of the scale, as for the loss of all packets.
+pub const MISSING_AUDIO_MOS: f64 = 1.0;
+
 /// A set of words, for the manual.
 pub struct Vocabulary {
     /// The name of its enum.

@@ -142,7 +142,7 @@ words! {
         Disabled = "disabled",
         /// The trunk or its group is at its limit.
         Full = "full",
-        /// The trunk is down.
+        /// The trunk is down, or has asked for a pause (503 with Retry-After).
         Down = "down",
     }
 

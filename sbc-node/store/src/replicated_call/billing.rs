@@ -16,6 +16,7 @@ pub(super) fn take_from(call: &mut wire::Call) -> Billing {
     Billing {
         source: transport.zip(address_in(&call.source, "source").ok().flatten()),
         route: call.route.as_str().into(),
+        skipped_trunks: Box::default(),
         number: call.number.as_str().into(),
         user: name(&call.user),
         user_trunk: call.user_trunk.take().map(Into::into),

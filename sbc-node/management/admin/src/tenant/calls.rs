@@ -36,8 +36,17 @@ const FIELDS: &[&str] = &[
     "protected",
     "takeovers",
 ];
-const MEDIA_FIELDS: &[&str] =
-    &["packets", "bytes", "dropped", "lost", "jitter_us", "mos", "mos_worst", "encryption"];
+const MEDIA_FIELDS: &[&str] = &[
+    "packets",
+    "bytes",
+    "dropped",
+    "lost",
+    "jitter_us",
+    "mos",
+    "mos_worst",
+    "encryption",
+    "receive_only",
+];
 const QUEUE_FIELDS: &[&str] = &["name", "wait_ms", "agent", "outcome"];
 const SMS_FIELDS: &[&str] = &["fate", "parts", "receipt_of"];
 const RECORDING_FIELDS: &[&str] = &["file", "from", "to", "gaps", "digest", "cause", "failure"];

@@ -162,14 +162,15 @@ async fn charts(visit: &Visit, hour: &Period, points: &[pb::CurvePoint]) -> [Cha
 
 /// The trunk from which the most calls had bad audio.
 async fn worst_audio(visit: &Visit, period: &Period, total: &pb::CallSums) -> Option<String> {
-    if total.bad_scores == 0 {
+    if totals::bad_audio(total) == 0 {
         return None;
     }
     let asks = visit.asks().iter().filter(|ask| ask.has_calls());
     let asked: Vec<_> = asks.map(|ask| period.trunk_sums(ask, "")).collect();
     let mut bad_calls = BTreeMap::<String, u64>::new();
     for own in join_all(asked).await.into_iter().flatten().flat_map(|reply| reply.trunks) {
-        *bad_calls.entry(own.trunk.clone()).or_default() += totals::of_trunk(&own).bad_scores;
+        *bad_calls.entry(own.trunk.clone()).or_default() +=
+            totals::bad_audio(&totals::of_trunk(&own));
     }
     let worst =
         bad_calls.into_iter().filter(|(_, calls)| *calls > 0).max_by_key(|(_, calls)| *calls);
@@ -253,15 +254,17 @@ fn poor_calls(
         text("Bad audio came most often from trunk ") + link(address::trunk(name), name) + ". "
     });
     let failed = period.search(&[("outcome", "failed")]);
+    let dropped = period.search(&[("cause", "dropped")]);
+    let bad_audio = totals::bad_audio(total);
+    let audio_fault = if total.missing_audio * 2 > bad_audio {
+        "had one-way audio or none"
+    } else {
+        "had bad audio"
+    };
     let kinds = [
         (totals::failed(total), total.attempts, "failed", Inline::default(), failed),
-        (
-            total.bad_scores,
-            total.scores,
-            "had bad audio",
-            source.unwrap_or_default(),
-            "/quality".to_owned(),
-        ),
+        (total.dropped, total.answered, "were dropped by a fault", Inline::default(), dropped),
+        (bad_audio, total.scores, audio_fault, source.unwrap_or_default(), "/quality".to_owned()),
     ];
     let many = kinds.into_iter().filter(|(part, all, ..)| *part >= POOR_CALLS_MIN.max(all / 4));
     many.map(|(part, all, what, source, address)| {
@@ -370,7 +373,7 @@ fn figures(
     total: &pb::CallSums,
     worst_audio: Option<&str>,
 ) -> Figures {
-    let bad_calls = words::several(total.bad_scores, "call");
+    let bad_calls = words::several(totals::bad_audio(total), "call");
     let all = || surveys.iter().map(|survey| &survey.members);
     let calls = all().map(Members::calls).sum();
     let up: usize = all().map(Members::count_up).sum();

@@ -9,7 +9,7 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use serde::Deserialize;
 
 use super::period::{Period, PeriodQuery, RangeFields};
-use super::totals::{self, BAD_MOS, series};
+use super::totals::{self, series};
 use super::{calls, marks, trunks};
 use crate::ask::rpc;
 use crate::show::chart::{Chart, Strip};
@@ -21,6 +21,8 @@ use crate::show::words::{self, measure};
 use crate::visit::{Frame, Visitor};
 
 const BAD_CALLS_SHOWN: u32 = 10;
+/// The cause by which the history finds the calls with bad audio.
+const BAD_AUDIO: &str = "bad-audio";
 const BEST_MOS: f64 = 5.0;
 
 #[derive(Template)]
@@ -53,7 +55,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         from_ms: period.from_ms,
         to_ms: period.to_ms,
         trunk: trunk.clone(),
-        score_below: BAD_MOS,
+        cause: BAD_AUDIO.to_owned(),
         limit: BAD_CALLS_SHOWN,
         ..Default::default()
     };
@@ -72,7 +74,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     };
     let by_trunk = by_trunk(&period, &each);
     let (by_trunk, bad_calls) = match bad {
-        Some(bad) => (by_trunk, calls::past_table(&bad.calls, "No call had a bad MOS.")),
+        Some(bad) => (by_trunk, calls::past_table(&bad.calls, "No call had bad audio.")),
         None => (by_trunk.unknown(), calls::past_table(&[], "").unknown()),
     };
     let page = Page {
@@ -87,13 +89,13 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         ],
         by_trunk,
         bad_calls,
-        all_bad_calls: period.search(&[("trunk", trunk), ("score", &BAD_MOS.to_string())]),
+        all_bad_calls: period.search(&[("trunk", trunk), ("cause", BAD_AUDIO)]),
         frame: visit.frame("/quality", "Quality"),
     };
     respond(StatusCode::OK, &page)
 }
 
-/// The trunks that sent media, the worst first.
+/// The trunks that sent media or should have, the worst first.
 fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
     let mut names: Vec<_> = points.iter().map(|point| point.trunk.as_str()).collect();
     names.sort_unstable();
@@ -102,17 +104,18 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
     for name in names.into_iter().filter(|name| !name.is_empty()) {
         let curve = period.curve(points, name);
         let total = totals::total(&curve);
-        if total.packets > 0 {
+        if total.packets > 0 || total.missing_audio > 0 {
             trunks.push((name, total, curve));
         }
     }
     trunks.sort_by_key(|(_, total, _)| {
         total.score_hundredths.checked_div(total.scores).unwrap_or(u64::MAX)
     });
-    let titles = ["Trunk", "MOS", "Over time", "Measured calls", "Bad calls", "Loss", "Jitter"];
+    let titles =
+        ["Trunk", "MOS", "Over time", "Measured calls", "Bad calls", "No audio", "Loss", "Jitter"];
     let mut table = Table::new(&titles, "No call had media in this period.")
-        .numbers(3..7)
-        .narrow(&[0, 1, 2], &[4, 5, 6]);
+        .numbers(3..8)
+        .narrow(&[0, 1, 2], &[4, 5, 6, 7]);
     for (name, total, curve) in trunks {
         let bar = |step| totals::mos(step).map(|own| (own / BEST_MOS, totals::mos_tone(own)));
         let cells = [
@@ -120,7 +123,8 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
             totals::mos_badge(totals::mos(&total)),
             Strip::new("MOS over the period", &curve.iter().map(bar).collect::<Vec<_>>()).into(),
             text(words::count(total.scores)),
-            text(words::count(total.bad_scores)),
+            text(words::count(totals::bad_audio(&total))),
+            text(words::count(total.missing_audio)),
             text(measure(totals::loss(&total), 1, "%")),
             text(measure(totals::jitter_ms(&total), 1, "ms")),
         ];

@@ -14,7 +14,7 @@ use crate::show::words::{self, measure, quotient};
 const LOAD_PERIOD_MS: u64 = 10_000;
 const LOAD_DELAY_MS: u64 = 2_000;
 /// Below this MOS people complain. The history counts bad calls by the same limit.
-pub(super) const BAD_MOS: f64 = 3.5;
+const BAD_MOS: f64 = 3.5;
 const GOOD_MOS: f64 = 4.0;
 
 /// The totals of several steps of time.
@@ -26,7 +26,8 @@ pub(super) fn total<'a>(all: impl IntoIterator<Item = &'a CallSums>) -> CallSums
         }
         add!(attempts, answered, effective, status_3xx, status_4xx, status_5xx, status_6xx);
         add!(delay_ms, delays, duration_ms, score_hundredths, scores, bad_scores);
-        add!(packets, lost, jitter_us, jitters, omitted, limited);
+        add!(packets, lost, jitter_us, jitters, omitted, limited, missing_audio, dropped);
+        total.bad_audio = total.bad_audio.saturating_add(bad_audio(sums));
         if let Some(more) = sums.load {
             let load = total.load.get_or_insert_default();
             load.call_ms = load.call_ms.saturating_add(more.call_ms);
@@ -69,6 +70,11 @@ fn percent(part: u64, whole: u64) -> Option<f64> {
 
 pub(super) fn failed(sums: &CallSums) -> u64 {
     sums.attempts.saturating_sub(sums.effective)
+}
+
+/// The calls with bad audio. Earlier releases have counted only those with a low MOS.
+pub(super) fn bad_audio(sums: &CallSums) -> u64 {
+    sums.bad_audio.max(sums.bad_scores)
 }
 
 pub(super) fn asr(sums: &CallSums) -> Option<f64> {

@@ -102,7 +102,9 @@ impl Row<'_> {
     /// audio, then by their number. The share counts in three grades, so that one failed call of two
     /// does not come before a thousand of two thousand.
     fn rank(&self) -> (Reverse<bool>, Tone, Reverse<u64>) {
-        let poor = totals::failed(&self.total).saturating_add(self.total.bad_scores);
+        // A call with a media timeout is among both the bad and the dropped ones.
+        let answered_badly = totals::bad_audio(&self.total).max(self.total.dropped);
+        let poor = totals::failed(&self.total).saturating_add(answered_badly);
         let tone = tone(poor, self.total.attempts).unwrap_or(Tone::Good);
         (Reverse(self.trunk.is_broken()), tone, Reverse(poor))
     }

@@ -228,3 +228,19 @@ async fn the_overview_names_the_trunk_behind_bad_audio_and_the_beginning_of_a_ca
     let text = page.text();
     assert!(text.find("00:00:01").unwrap() < text.find("00:00:03").unwrap(), "{text}");
 }
+
+#[tokio::test]
+async fn the_overview_warns_of_one_way_audio_and_of_dropped_calls() {
+    let site = Site::start().await;
+    let calls = pb::CallSums { attempts: 30, answered: 30, effective: 30, ..Default::default() };
+    let sums = pb::CallSums { scores: 30, bad_audio: 12, missing_audio: 12, dropped: 11, ..calls };
+    site.node(0).on("History/Alarms", |_: pb::AlarmsRequest| Ok(pb::AlarmsReply::default()));
+    site.node(0).on("History/Curves", move |request: pb::CurvesRequest| {
+        let at_ms = request.to_ms - request.step_ms;
+        let points = vec![pb::CurvePoint { at_ms, trunk: request.trunk, sums: Some(sums) }];
+        Ok(pb::CurvesReply { points, ..Default::default() })
+    });
+    let page = site.signed_in(Role::View).await.get("/").await;
+    page.says(200, "12 of 30 calls had one-way audio or none in the last hour.");
+    page.says(200, "11 of 30 calls were dropped by a fault in the last hour.");
+}

@@ -15,6 +15,7 @@ use asr::Asr;
 use latch::Latch;
 use recent::RecentCalls;
 use sbc_base::alarm::{Alarm, AlarmKind};
+use sbc_core::contract::LegAudio;
 use sbc_core::media::Mos;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,7 @@ fn alarm_of(check: CallCheck, trunk: &str, facts: &str) -> Alarm {
         CallCheck::CallsFrom => alarm(AlarmKind::Calls, "calls from it fail").part(check.name()),
         CallCheck::Asr => alarm(AlarmKind::Asr, "its ASR has fallen"),
         CallCheck::Mos => alarm(AlarmKind::Mos, "calls have bad audio from it"),
+        CallCheck::NoAudio => alarm(AlarmKind::NoAudio, "calls have no audio from it"),
     }
 }
 
@@ -63,8 +65,11 @@ struct TrunkTraffic {
     calls_from: RecentCalls,
     asr: Asr,
     audio: RecentCalls,
-    /// In the order of [`CallCheck::ALL`].
+    /// Whether audio came at all.
+    audio_arrival: RecentCalls,
+    /// The first four of [`CallCheck::ALL`]. Saved files have exactly that many.
     checks: [CheckState; 4],
+    no_audio_check: CheckState,
     /// Those of the latest judgement.
     #[serde(skip)]
     thresholds: AlarmThresholds,
@@ -172,11 +177,11 @@ impl Traffic {
 
 impl TrunkTraffic {
     fn check(&self, check: CallCheck) -> &CheckState {
-        &self.checks[check as usize]
+        self.checks.get(check as usize).unwrap_or(&self.no_audio_check)
     }
 
     fn check_mut(&mut self, check: CallCheck) -> &mut CheckState {
-        &mut self.checks[check as usize]
+        self.checks.get_mut(check as usize).unwrap_or(&mut self.no_audio_check)
     }
 
     fn observe(&mut self, now_ms: u64, rules: TrunkRules, seen: Observation) {
@@ -197,13 +202,19 @@ impl TrunkTraffic {
                 mark(&mut self.calls_to, fate);
                 CallCheck::CallsTo
             }
-            Observation::Audio(mos) if mos < rules.min_mos => {
-                let (mos, limit) = (mos.value(), rules.min_mos.value());
-                self.audio.bad(format!("MOS {mos:.2}, below {limit:.2}"));
-                CallCheck::Mos
+            Observation::Audio(LegAudio::Missing) => {
+                self.audio_arrival.bad("no RTP from it was relayed".to_owned());
+                CallCheck::NoAudio
             }
-            Observation::Audio(_) => {
-                self.audio.good();
+            Observation::Audio(LegAudio::Heard(mos)) => {
+                self.audio_arrival.good();
+                self.check_mut(CallCheck::NoAudio).last_call_ms = now_ms;
+                if mos < rules.min_mos {
+                    let (mos, limit) = (mos.value(), rules.min_mos.value());
+                    self.audio.bad(format!("MOS {mos:.2}, below {limit:.2}"));
+                } else {
+                    self.audio.good();
+                }
                 CallCheck::Mos
             }
         };
@@ -217,6 +228,7 @@ impl TrunkTraffic {
                 CallCheck::CallsTo => self.calls_to.verdict(&thresholds),
                 CallCheck::CallsFrom => self.calls_from.verdict(&thresholds),
                 CallCheck::Mos => self.audio.verdict(&thresholds),
+                CallCheck::NoAudio => self.audio_arrival.verdict(&thresholds),
                 CallCheck::Asr => {
                     // Failing calls have an alarm of their own, and must not become usual.
                     if self.check(CallCheck::CallsTo).latch.is_troubled() {
@@ -241,6 +253,7 @@ impl TrunkTraffic {
             CallCheck::CallsFrom => self.calls_from.is_good(&self.thresholds),
             CallCheck::Asr => self.asr.is_good(),
             CallCheck::Mos => self.audio.is_good(&self.thresholds),
+            CallCheck::NoAudio => self.audio_arrival.is_good(&self.thresholds),
         };
         let state = self.check(check);
         is_good && !state.latch.is_troubled() && state.has_call_within(now_ms, IDLE_AFTER_MS)
@@ -257,6 +270,7 @@ impl TrunkTraffic {
             CallCheck::CallsFrom => self.calls_from = RecentCalls::default(),
             CallCheck::Asr => self.asr.reset(),
             CallCheck::Mos => self.audio = RecentCalls::default(),
+            CallCheck::NoAudio => self.audio_arrival = RecentCalls::default(),
         }
         self.check_mut(check).latch.end(now_ms);
     }

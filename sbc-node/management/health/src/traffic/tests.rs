@@ -196,7 +196,11 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
             "calls from it fail: the last 30, the latest: no route",
         ),
         (
-            Observation::Audio(Mos(210)),
+            Observation::Audio(LegAudio::Missing),
+            "calls have no audio from it: 30 of the last 30, the latest: no RTP from it was relayed",
+        ),
+        (
+            Observation::Audio(LegAudio::Heard(Mos(210))),
             "calls have bad audio from it: 30 of the last 30, the latest: MOS 2.10, below 3.50",
         ),
     ];
@@ -206,6 +210,17 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
         bench.idle(11);
         assert_eq!(bench.text(), format!("trunk t: {text}"));
     }
+}
+
+#[test]
+fn the_alarm_about_missing_audio_ends_when_audio_returns() {
+    let mut bench = Bench::new(1);
+    bench.see(10, &Observation::Audio(LegAudio::Missing));
+    bench.idle(11);
+    assert_eq!(bench.open, [AlarmKind::NoAudio]);
+    bench.see(10, &Observation::Audio(LegAudio::Heard(Mos(440))));
+    bench.idle(16);
+    assert_eq!(bench.open, []);
 }
 
 #[test]
@@ -297,7 +312,8 @@ fn not_good() -> impl Strategy<Value = Observation> {
     prop_oneof![
         fate().prop_map(Observation::CallTo),
         fate().prop_map(Observation::CallFrom),
-        (100..350_u16).prop_map(|mos| Observation::Audio(Mos(mos))),
+        (100..350_u16).prop_map(|mos| Observation::Audio(LegAudio::Heard(Mos(mos)))),
+        Just(Observation::Audio(LegAudio::Missing)),
     ]
 }
 

@@ -151,6 +151,8 @@ prop_compose! {
             let plain = sbc_core::queues::QueueVisit::new(name.clone(), outcome);
             Box::new(sbc_core::queues::QueueVisit { agent: Some(name), turned_away, ..plain })
         });
+        cdr.billing.skipped_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
+        cdr.media.iter_mut().for_each(|stream| stream.b.is_receive_only = true);
         cdr.billing.is_withheld = text.len() % 2 == 1;
         cdr.billing.has_left_tenant = text.len() % 3 == 1;
         cdr.ended_by = ended_by;

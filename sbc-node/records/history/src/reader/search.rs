@@ -21,7 +21,7 @@ use crate::Error;
 use crate::day::DAY_MS;
 use crate::key::Key;
 use crate::pack::Unpacker;
-use crate::record::{Record, hundredths};
+use crate::record::{BAD_AUDIO, BAD_MOS, Record, hundredths};
 use crate::term::{self, END, Party};
 use crate::view::TenantView;
 
@@ -349,7 +349,11 @@ fn shape_conditions(request: &pb::SearchCallsRequest) -> Result<Sql, Error> {
         let tenths = (hundredths(request.score_below) + 5) / 10;
         sql.push(" AND score > 0 AND score < ?", [integer(tenths)]);
     }
-    if !request.cause.is_empty() {
+    if request.cause == BAD_AUDIO {
+        // Earlier releases have stored only the MOS.
+        let values = [term::list([BAD_AUDIO]).into(), integer(BAD_MOS / 10)];
+        sql.push(" AND (instr(causes, ?) OR (score > 0 AND score < ?))", values);
+    } else if !request.cause.is_empty() {
         sql.push(" AND instr(causes, ?)", [term::list([request.cause.as_str()]).into()]);
     }
     if !request.trunk.is_empty() {

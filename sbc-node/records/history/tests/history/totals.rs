@@ -193,3 +193,38 @@ fn a_caller_in_a_queue_is_one_answered_call_whatever_its_agents_do() {
     assert_eq!(counts(carrier.outbound), Some((2, 1, 60_000)));
     assert_eq!(found(&[&node], |search| search.outcome = "failed".into()), ["carrier-fails"]);
 }
+
+#[test]
+fn totals_and_searches_count_every_fault_that_the_page_of_an_answered_call_names() {
+    let good = json!({ "packets": 3_000, "mos": 4.4 });
+    let from_carrier = |id, b| with(answered(id, NOW), json!({ "media": [{ "a": good, "b": b }] }));
+    let silence = json!([{ "a": { "packets": 0 }, "b": { "packets": 0 } }]);
+    let mut node = Node::new("sbc1");
+    node.add(&[
+        from_carrier("good", good.clone()),
+        from_carrier("paging", json!({ "packets": 0, "receive_only": true })),
+        from_carrier("one-way", json!({ "packets": 0 })),
+        from_carrier("loss", json!({ "packets": 2_880, "lost": 120, "mos": 3.9 })),
+        from_carrier("delay", json!({ "packets": 3_000, "round_trip_ms": 700, "mos": 3.6 })),
+        with(answered("timeout", NOW), json!({ "cause": "media-timeout", "media": silence })),
+        with(answered("no-ack", NOW), json!({ "cause": "no-ack" })),
+    ]);
+    let reply = trunks(&[&node], &pb::TrunkSumsRequest::default());
+    let [carrier, pbx] = &reply.trunks[..] else { panic!("{reply:?}") };
+    let counts = |sums: Option<pb::CallSums>| {
+        sums.map(|sums| [sums.bad_audio, sums.missing_audio, sums.bad_scores, sums.dropped])
+    };
+    assert_eq!(counts(reply.total), Some([4, 2, 2, 2]));
+    assert_eq!(counts(carrier.outbound), Some([4, 2, 2, 2]));
+    assert_eq!(counts(pbx.inbound), Some([1, 1, 1, 2]));
+
+    let sorted = |mut ids: Vec<String>| {
+        ids.sort();
+        ids
+    };
+    let by_cause = |cause: &str| sorted(found(&[&node], |search| search.cause = cause.into()));
+    assert_eq!(by_cause("bad-audio"), ["delay", "loss", "one-way", "timeout"]);
+    assert_eq!(by_cause("missing-audio"), ["one-way", "timeout"]);
+    assert_eq!(by_cause("dropped"), ["no-ack", "timeout"]);
+    assert_eq!(sorted(found(&[&node], |search| search.score_below = 3.5)), ["one-way", "timeout"]);
+}

@@ -8,7 +8,8 @@ mod queue;
 mod text;
 
 use sbc_base::printable;
-use sbc_cdr_words::read::AttemptCause;
+use sbc_cdr_words::ONE_WAY_AFTER_MS;
+use sbc_cdr_words::read::{AttemptCause, Unusable};
 use sbc_files::names;
 use sbc_files::time::Utc;
 
@@ -16,16 +17,13 @@ use crate::record::{Side, Stream};
 use crate::shown::ShownCall;
 
 pub use circumstances::{RegistrationEnd, banned, offline};
-pub use finding::Finding;
+pub use finding::{Finding, has_bad_audio, was_dropped};
+pub use sbc_cdr_words::{MISSING_AUDIO_MOS, NO_MEDIA_AFTER_MS};
 
 /// Width of the column with the times.
 const TIME_WIDTH: usize = 14;
 /// Packet loss is mentioned from this percentage on.
 const LOSS_PERCENT: u64 = 1;
-/// The time after the answer in which a side may not have begun to send, while the other one has.
-const ONE_WAY_AFTER_MS: u64 = 1_000;
-/// The time after the answer in which neither side may have begun to send.
-pub const NO_MEDIA_AFTER_MS: u64 = 3_000;
 
 /// The cause of a failure by its record; `None` if nothing went wrong, or no rule knows it.
 pub fn finding(record: &ShownCall) -> Option<Finding> {
@@ -99,6 +97,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
             Some(_) | None => format!("Route {route} took the call."),
         });
     }
+    skipped_trunks(record).for_each(|line| story.more(line));
     for contact in &record.contacts {
         let trunk = contact.trunk.as_ref().map(|trunk| format!(" (trunk {trunk})"));
         story.more(format!(
@@ -218,15 +217,36 @@ fn end(record: &ShownCall) -> String {
 
 /// The sides of which nothing was relayed, although the call lasted long enough to expect it.
 pub fn unheard_sides(record: &ShownCall, stream: &Stream) -> Vec<Side> {
-    let unheard: Vec<Side> =
-        Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
-    let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
-    // A caller that waits in a queue has nobody to talk to.
-    let has_waited = record.wait_ms().is_some();
-    if !record.is_answered() || record.duration_ms < expected_after_ms || has_waited {
+    // A caller that waits in a queue, or hears only a prompt of the SBC, has nobody to talk to.
+    if !record.is_answered() || record.b.is_none() || record.wait_ms().is_some() {
         return Vec::new();
     }
+    let mut unheard: Vec<Side> =
+        Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
+    let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
+    if record.duration_ms < expected_after_ms {
+        return Vec::new();
+    }
+    unheard.retain(|side| !stream.sent_by(*side).receive_only);
     unheard
+}
+
+/// Whether the audio from `side` is missing, as in a call with one-way audio.
+pub fn lacks_audio(record: &ShownCall, side: Side) -> bool {
+    record.media.first().is_some_and(|audio| unheard_sides(record, audio).contains(&side))
+}
+
+/// A sentence for each trunk of the route that was not tried.
+fn skipped_trunks(record: &ShownCall) -> impl Iterator<Item = String> {
+    record.skipped_trunks.iter().map(|skipped| {
+        let why = match &skipped.state {
+            Some(Unusable::Disabled) => "it was disabled",
+            Some(Unusable::Full) => "it had reached its `max-calls` or `max-cps`",
+            Some(Unusable::Down) => "it was down, or had asked for a pause",
+            Some(Unusable::Later(_)) | None => "it could not take calls",
+        };
+        format!("Trunk {} was skipped: {why}.", skipped.trunk)
+    })
 }
 
 /// The codecs, and the problems of the media.

@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
-pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy};
+pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy, MISSING_AUDIO_MOS};
 use sbc_queue_types::{QueueOutcome, QueueVisit};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use super::text::CdrText;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
-use crate::grounds::Grounds;
+use crate::grounds::{Grounds, Unusable};
 use crate::media::{Side, StreamStats};
 use crate::net::Transport;
 use crate::routing::{RejectCause, TrunkConfig};
@@ -75,6 +75,10 @@ impl Cdr {
                 (404 | 410 | 484 | 604, _) => "the called side does not know the number".to_owned(),
                 (480, _) => "the called side is not available".to_owned(),
                 (408, _) => "the called side did not answer in time".to_owned(),
+                // The caller gets a target's 503 as 500 (RFC 3261 §16.7).
+                (500, None) if self.attempts.last().is_some_and(|last| last.status == 503) => {
+                    "the called side refused with 503 Service Unavailable".to_owned()
+                }
                 (status, _) => format!("the called side refused with {status} {}", self.reason),
             },
             (EndedBy::Sbc(EndCause::Refused), _) => match (&self.refused, self.a.peer) {
@@ -234,6 +238,8 @@ pub struct Billing {
     pub source: Option<(Transport, SocketAddr)>,
     /// The route that was chosen; empty if there was none.
     pub route: Arc<str>,
+    /// The trunks of that route that could not take the call. Like the attempts, they do not move with it.
+    pub skipped_trunks: Box<[(Arc<str>, Unusable)]>,
     /// User part of the Request-URI as the last target received it, after all translations.
     pub number: Box<str>,
     /// Address of record of the registered user who called, or whose phone forwarded the call to the

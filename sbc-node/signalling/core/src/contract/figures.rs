@@ -1,10 +1,21 @@
 //! The parts of a call that count in the figures of its trunks. The history applies the same rules to
 //! stored CDRs, in `sbc-record`.
 
+use sbc_cdr_words::{NO_MEDIA_AFTER_MS, ONE_WAY_AFTER_MS};
 use sbc_queue_types::QueueOutcome;
 
 use super::{AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg};
+use crate::media::Mos;
 use crate::routing::TrunkConfig;
+
+/// The audio that one side of a call has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LegAudio {
+    /// It was relayed, and had this mean MOS.
+    Heard(Mos),
+    /// None was relayed, although the call lasted long enough and the SDPs let the side send.
+    Missing,
+}
 
 impl Billing {
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
@@ -22,6 +33,34 @@ impl Cdr {
     /// The called side, unless that is a queue or a slot.
     pub fn leg_to_trunk(&self) -> Option<&CdrLeg> {
         self.b.as_ref().filter(|leg| *leg.trunk != *TrunkConfig::WAITING_ROOM)
+    }
+
+    /// The legs of an answered call whose audio can be judged.
+    pub fn audio(&self) -> impl Iterator<Item = (&CdrLeg, LegAudio)> {
+        let [a_is_missing, b_is_missing] = self.missing_audio();
+        let a_quality = self.media.iter().find_map(|stream| stream.a.quality);
+        let b_quality = self.media.iter().find_map(|stream| stream.b.quality);
+        let sides = [
+            (Some(&self.a), a_is_missing, a_quality),
+            (self.leg_to_trunk(), b_is_missing, b_quality),
+        ];
+        sides.into_iter().filter_map(|(leg, is_missing, quality)| {
+            let audio = if is_missing { LegAudio::Missing } else { LegAudio::Heard(quality?.mean) };
+            Some((leg?, audio))
+        })
+    }
+
+    /// Whether the audio of the caller, and of the called side, is [missing](LegAudio::Missing).
+    fn missing_audio(&self) -> [bool; 2] {
+        // A caller that waits in a queue has nobody to talk to.
+        let (Some(stream), Some(_)) = (self.media.first(), self.leg_to_trunk()) else {
+            return [false; 2];
+        };
+        let sides = [&stream.a, &stream.b];
+        let is_silent = sides.iter().all(|side| side.packets == 0);
+        let expected_after_ms = if is_silent { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
+        let is_expected = self.duration_ms() >= expected_after_ms;
+        sides.map(|side| is_expected && side.packets == 0 && !side.is_receive_only)
     }
 
     /// Whether an attempt shows something about its trunk, and not about a queue or an absent agent.

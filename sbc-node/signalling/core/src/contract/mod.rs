@@ -44,6 +44,7 @@ pub use census::*;
 pub use clock::*;
 pub use config::*;
 pub use dialog_name::*;
+pub use figures::LegAudio;
 pub use io::*;
 pub use media_report::*;
 pub use moved_dialogs::*;

@@ -17,7 +17,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use sbc_base::metrics::{Kind, Sample, Source, samples};
-use sbc_core::contract::{Cdr, EndedBy, Proxied};
+use sbc_core::contract::{Cdr, EndedBy, LegAudio, MISSING_AUDIO_MOS, Proxied};
 
 use super::trunk_metrics::TrunkMetrics;
 
@@ -68,6 +68,7 @@ pub struct CallMetrics {
     duration_seconds: Histogram,
     trunks: TrunkMetrics,
     mos: Family<AudioFrom, Histogram, fn() -> Histogram>,
+    missing_audio: Family<AudioFrom, Counter>,
     /// The MOS values of calls in progress.
     pub scores: super::audio_events::TrunkMos,
 }
@@ -84,6 +85,7 @@ impl Default for CallMetrics {
             duration_seconds: Histogram::new(duration),
             trunks: TrunkMetrics::default(),
             mos: Family::new_with_constructor(|| Histogram::new([2.0, 2.6, 3.1, 3.6, 4.0, 4.3])),
+            missing_audio: Family::default(),
             scores: Default::default(),
         }
     }
@@ -95,13 +97,16 @@ impl CallMetrics {
         self.trunks.of(trunk)
     }
 
-    fn count_mos(&self, cdr: &Cdr) {
-        let a = cdr.media.iter().find_map(|stream| stream.a.quality);
-        let b = cdr.media.iter().find_map(|stream| stream.b.quality);
-        for (leg, quality) in [a.map(|q| (&cdr.a, q)), cdr.b.as_ref().zip(b)].into_iter().flatten()
-        {
+    fn count_audio(&self, cdr: &Cdr) {
+        for (leg, audio) in cdr.audio() {
+            let mos = match audio {
+                LegAudio::Heard(mos) => mos.value(),
+                LegAudio::Missing => MISSING_AUDIO_MOS,
+            };
             let label = AudioFrom { trunk: leg.trunk.to_string() };
-            self.mos.get_or_create(&label).observe(quality.mean.value());
+            self.mos.get_or_create(&label).observe(mos);
+            // Adding 0 makes the series, so that the first missing audio shows as an increase.
+            self.missing_audio.get_or_create(&label).inc_by((audio == LegAudio::Missing).into());
         }
     }
 
@@ -140,7 +145,7 @@ impl CallMetrics {
                 let label = Encrypted { encryption: encryption.scheme() };
                 self.legs.get_or_create(&label).inc();
             }
-            self.count_mos(cdr);
+            self.count_audio(cdr);
         }
     }
 }
@@ -221,8 +226,11 @@ impl Metrics {
             counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
             /// From INVITE to the first ringing or the answer, by the trunk that the call left by.
             histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
-            /// Legs of answered calls that have ended, by the mean MOS of the audio from them.
+            /// Legs of answered calls that have ended, by the mean MOS of the audio from them. Missing audio
+            /// counts as 1.
             histogram "sbc_call_mos" {trunk} = calls.mos;
+            /// Legs of answered calls that have ended without any audio from them: one-way audio, or none.
+            counter "sbc_call_missing_audio" {trunk} = calls.missing_audio;
         }
         let sources = Sources::default();
         registry.register_collector(Box::new(sources.clone()));

@@ -57,7 +57,7 @@ pub use sbc_cdr_words::RejectCause;
 use smallvec::SmallVec;
 
 use crate::affinity::Affinity;
-use crate::grounds::Grounds;
+use crate::grounds::{Grounds, Unusable};
 use crate::net::{Flow, NextHop, ResolveQuery, Target, Transport};
 use crate::registrar::{ImsHop, KnownUsers};
 use crate::servers::{Precedence, Servers};
@@ -243,6 +243,8 @@ pub struct Plan {
     pub route: Arc<str>,
     /// Hops to try in turn; each is one peer of one trunk.
     pub targets: SmallVec<[Hop; 1]>,
+    /// The trunks of the route that are missing in `targets` because of their state.
+    pub skipped: Vec<(Arc<str>, Unusable)>,
     /// The number that is called when all targets have failed.
     pub fallback: Option<Box<Fallback>>,
     /// An emergency call, which no state of the SBC refuses.

@@ -7,7 +7,7 @@ use sbc_base::cidr::is_private;
 use super::Finding;
 use crate::record::{Media, Side, Stream};
 use crate::shown::ShownCall;
-use crate::story::{side_place, span, unheard_sides};
+use crate::story::{lacks_audio, side_place, span, unheard_sides};
 
 /// Above these, people complain about the audio.
 const LOSS_PERCENT: u64 = 3;
@@ -19,6 +19,17 @@ const BAD_MOS: f64 = 3.5;
 const BAD_INTERVAL_MOS: f64 = 3.0;
 /// Fewer packets, half a second of audio, say nothing about a network.
 const PACKETS_MIN: u64 = 25;
+
+/// Whether one of this file's findings applies to the audio from `side`. The totals count bad audio by it, so
+/// that they agree with the explanation of each call.
+pub fn has_bad_audio(record: &ShownCall, side: Side) -> bool {
+    let is_impaired = |(sender, audio): (Side, &Media)| {
+        sender == side
+            && (loss_or_jitter(record, side, audio).is_some()
+                || delay_or_low_mos(record, side, audio).is_some())
+    };
+    lacks_audio(record, side) || judged(record).any(is_impaired)
+}
 
 /// One-way audio, or no audio at all.
 pub(super) fn side_is_silent(record: &ShownCall) -> Option<Finding> {
@@ -120,72 +131,74 @@ fn judged(record: &ShownCall) -> impl Iterator<Item = (Side, &Media)> {
 
 /// Packet loss or jitter.
 pub(super) fn media_was_lost(record: &ShownCall) -> Option<Finding> {
-    for (side, audio) in judged(record) {
-        let who = side.words();
-        let at = side_place(record, side);
-        let percent = audio.loss_percent();
-        if percent >= LOSS_PERCENT {
-            return Finding::new(
-                "loss",
-                format!(
-                    "{percent} % of the audio from {who} was lost before it came here, from {at}: {} of {} packets.",
-                    audio.lost,
-                    audio.expected()
-                ),
-                "Check the network between that side and this node. Usual causes are Wi-Fi and large uploads.",
-            );
-        }
-        if audio.jitter_us >= JITTER_US {
-            let ms = audio.jitter_us / 1_000;
-            return Finding::new(
-                "jitter",
-                format!("The audio from {who} came unevenly, from {at}: its jitter was {ms} ms."),
-                "Check whether other traffic fills the line of that side, and give voice priority in its router.",
-            );
-        }
+    judged(record).find_map(|(side, audio)| loss_or_jitter(record, side, audio))
+}
+
+fn loss_or_jitter(record: &ShownCall, side: Side, audio: &Media) -> Option<Finding> {
+    let who = side.words();
+    let at = side_place(record, side);
+    let percent = audio.loss_percent();
+    if percent >= LOSS_PERCENT {
+        return Finding::new(
+            "loss",
+            format!(
+                "{percent} % of the audio from {who} was lost before it came here, from {at}: {} of {} packets.",
+                audio.lost,
+                audio.expected()
+            ),
+            "Check the network between that side and this node. Usual causes are Wi-Fi and large uploads.",
+        );
+    }
+    if audio.jitter_us >= JITTER_US {
+        let ms = audio.jitter_us / 1_000;
+        return Finding::new(
+            "jitter",
+            format!("The audio from {who} came unevenly, from {at}: its jitter was {ms} ms."),
+            "Check whether other traffic fills the line of that side, and give voice priority in its router.",
+        );
     }
     None
 }
 
 /// The audio was bad, all the time or for a while, although little was lost on the whole.
 pub(super) fn audio_was_bad(record: &ShownCall) -> Option<Finding> {
-    for (side, audio) in judged(record) {
-        let who = side.words();
-        let at = side_place(record, side);
-        if let Some(ms) = audio.round_trip_ms.filter(|ms| *ms >= ROUND_TRIP_MS) {
-            return Finding::new(
-                "delay",
-                format!("The audio took {ms} ms to {who} and back, at {at}."),
-                "With such a delay people talk over each other. Look for a detour in the network of that side, \
+    judged(record).find_map(|(side, audio)| delay_or_low_mos(record, side, audio))
+}
+
+fn delay_or_low_mos(record: &ShownCall, side: Side, audio: &Media) -> Option<Finding> {
+    let who = side.words();
+    let at = side_place(record, side);
+    if let Some(ms) = audio.round_trip_ms.filter(|ms| *ms >= ROUND_TRIP_MS) {
+        return Finding::new(
+            "delay",
+            format!("The audio took {ms} ms to {who} and back, at {at}."),
+            "With such a delay people talk over each other. Look for a detour in the network of that side, \
                  such as a VPN, or for a full line.",
-            );
-        }
-        if let Some(mos) = audio.mos.filter(|mos| *mos < BAD_MOS) {
-            let codec = audio.converted.as_deref().or(record.codec(0));
-            let codec = codec.map(|codec| format!(", with {codec}")).unwrap_or_default();
-            return Finding::new(
-                "quality",
-                format!(
-                    "The audio from {who} was bad, from {at}: its MOS was {mos:.1} of 5{codec}."
-                ),
-                "Loss, delay and the codec add up. Check the network of that side; G.711 and Opus sound best.",
-            );
-        }
-        if let Some(mos) = audio.mos_worst.filter(|mos| *mos < BAD_INTERVAL_MOS) {
-            let when = match audio.mos_worst_at.zip(record.answered) {
-                Some((worst, answered)) => {
-                    format!(" {} after the answer", span(worst.0.saturating_sub(answered.0)))
-                }
-                None => String::new(),
-            };
-            return Finding::new(
-                "quality",
-                format!(
-                    "The audio from {who} was bad for a while, from {at}: its MOS fell to {mos:.1} of 5{when}."
-                ),
-                "Check the network of that side at that time. Usual causes are Wi-Fi and large uploads.",
-            );
-        }
+        );
+    }
+    if let Some(mos) = audio.mos.filter(|mos| *mos < BAD_MOS) {
+        let codec = audio.converted.as_deref().or(record.codec(0));
+        let codec = codec.map(|codec| format!(", with {codec}")).unwrap_or_default();
+        return Finding::new(
+            "quality",
+            format!("The audio from {who} was bad, from {at}: its MOS was {mos:.1} of 5{codec}."),
+            "Loss, delay and the codec add up. Check the network of that side; G.711 and Opus sound best.",
+        );
+    }
+    if let Some(mos) = audio.mos_worst.filter(|mos| *mos < BAD_INTERVAL_MOS) {
+        let when = match audio.mos_worst_at.zip(record.answered) {
+            Some((worst, answered)) => {
+                format!(" {} after the answer", span(worst.0.saturating_sub(answered.0)))
+            }
+            None => String::new(),
+        };
+        return Finding::new(
+            "quality",
+            format!(
+                "The audio from {who} was bad for a while, from {at}: its MOS fell to {mos:.1} of 5{when}."
+            ),
+            "Check the network of that side at that time. Usual causes are Wi-Fi and large uploads.",
+        );
     }
     None
 }

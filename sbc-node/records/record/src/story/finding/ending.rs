@@ -13,6 +13,28 @@ const RING_WITHIN_MS: u64 = 8_000;
 /// A peer that repeats its answer this often has not just lost a datagram or two.
 const LOST_ACK_REPEATS: u32 = 3;
 
+/// Whether an answered call has ended by a fault, and not by a hang-up or a configured limit.
+pub fn was_dropped(record: &ShownCall) -> bool {
+    let is_fault = matches!(
+        record.cause,
+        Some(
+            EndCause::NoAck
+                | EndCause::SessionExpired
+                | EndCause::MediaTimeout
+                | EndCause::PeerGone
+                | EndCause::MediaSecurity
+                | EndCause::RecordingLost
+                | EndCause::Shutdown
+                | EndCause::Crash
+                | EndCause::AddressMoved
+                | EndCause::InternalError
+        )
+    );
+    // A peer that never gets the ACK hangs up by itself after 32 s.
+    record.is_answered()
+        && (is_fault || record.silent_after_outage || ack_was_lost(record).is_some())
+}
+
 /// The SBC's ACK did not reach a side.
 pub(super) fn ack_was_lost(record: &ShownCall) -> Option<Finding> {
     let legs = [("The called side", record.b.as_ref()), ("The caller", Some(&record.a))];

@@ -16,6 +16,9 @@ mod target;
 use crate::record::Limit;
 use crate::shown::ShownCall;
 
+pub use audio::has_bad_audio;
+pub use ending::was_dropped;
+
 /// The cause of a failed or bad call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -118,6 +121,16 @@ mod tests {
             "answered": null, "attempts": [], "media": [], "refusal": refusal,
             "hangup": "refused here: reason (route out)",
         }))
+    }
+
+    #[test]
+    fn a_failure_names_the_trunks_that_were_skipped_and_does_not_advise_a_second_trunk() {
+        let mut call = failed(json!({ "status": 503 }));
+        assert!(finding(&call).unwrap().advice.contains("A second trunk"));
+        call["skipped_trunks"] = json!([{ "trunk": "cheap", "state": "full" }]);
+        let Finding { what, advice, .. } = finding(&call).unwrap();
+        let skipped = "Trunk cheap was skipped: it had reached its `max-calls` or `max-cps`.";
+        assert!(what.ends_with(skipped) && !advice.contains("second trunk"), "{what} {advice}");
     }
 
     #[test]

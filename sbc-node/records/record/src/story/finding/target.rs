@@ -6,7 +6,7 @@ use sbc_files::names;
 use super::{Finding, limit_advice, limit_fact};
 use crate::record::Attempt;
 use crate::shown::ShownCall;
-use crate::story::{called, date_and_time, legacy};
+use crate::story::{called, date_and_time, legacy, skipped_trunks};
 
 /// The last target that was tried and failed for a reason of its own.
 pub(super) fn last_failure(record: &ShownCall) -> Option<&Attempt> {
@@ -80,7 +80,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         AttemptCause::Closed => (
             "pause",
             format!("{target} has asked for no calls for a while (503 with Retry-After)."),
-            "Ask its operator. A second trunk in the route takes over such calls.".to_owned(),
+            failover_advice(record).to_owned(),
         ),
         AttemptCause::Insecure => (
             "encryption",
@@ -126,7 +126,28 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         | AttemptCause::NotRecorded
         | AttemptCause::Later(_) => return None,
     };
-    Finding::new(kind, what, advice)
+    Finding::new(kind, with_skipped_trunks(record, what), advice)
+}
+
+/// Adds the trunks that could have taken the call in another state.
+fn with_skipped_trunks(record: &ShownCall, mut what: String) -> String {
+    for sentence in skipped_trunks(record) {
+        what.push(' ');
+        what.push_str(&sentence);
+    }
+    what
+}
+
+/// The advice for a failure of a target that another trunk could have made up for.
+fn failover_advice(record: &ShownCall) -> &'static str {
+    let has_failed_over = record.attempts.windows(2).any(|pair| pair[0].trunk != pair[1].trunk);
+    if !record.skipped_trunks.is_empty() {
+        "Ask its operator. `sbcctl trunks list` shows the state and the calls of the trunks that were skipped."
+    } else if has_failed_over {
+        "Ask its operator. The other trunks of the route have failed too."
+    } else {
+        "Ask its operator. A second trunk in the route takes over such calls."
+    }
 }
 
 /// The failure, with the date of the certificate if that is its cause.
@@ -229,7 +250,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         500..=599 => (
             "far-end-trouble",
             format!("{target} could not handle the call: it answered {status}.{said}"),
-            "Ask its operator. A second trunk in the route takes over such calls.",
+            failover_advice(record),
         ),
         _ => (
             "refused",
@@ -237,5 +258,5 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
             "Ask its operator, with the time and the Call-ID.",
         ),
     };
-    Finding::new(kind, what, advice)
+    Finding::new(kind, with_skipped_trunks(record, what), advice)
 }

@@ -169,8 +169,9 @@ impl Facts {
     }
 
     /// A redirection or a forwarding goes by another route, at the cost of `owner`.
-    pub(crate) fn redirected(&mut self, route: Arc<str>, owner: &Owner) {
-        self.billing.route = route;
+    pub(crate) fn redirected(&mut self, plan: &crate::routing::Plan, owner: &Owner) {
+        self.billing.route = plan.route.clone();
+        self.billing.skipped_trunks = plan.skipped.as_slice().into();
         self.billing.user = owner.payer().map(Into::into);
         self.billing.user_trunk = owner.payer_trunk().cloned();
     }

@@ -49,9 +49,24 @@ impl Media {
         }
         encryption::note_encryptions(&self.encryptions(a, b), &mut stats);
         note_transcodings(self.transcodings(), &mut stats);
+        if !b.into_iter().chain([a]).any(|leg| leg.sdp.history().was_two_way) {
+            self.note_receive_only_sides(&mut stats);
+        }
         self.open = false;
         self.streams.clear();
         stats
+    }
+
+    /// Marks the sides from which the SDPs expect no media, so that their silence is not taken for a fault.
+    fn note_receive_only_sides(&self, stats: &mut [StreamStats]) {
+        let is_blocked = |sender: &StreamSide, receiver: &StreamSide| {
+            sender.remote.as_ref().is_some_and(|remote| !remote.sends)
+                || receiver.remote.as_ref().is_some_and(|remote| !remote.receives)
+        };
+        for (stream, stats) in self.streams.iter().zip(stats) {
+            stats.a.is_receive_only = is_blocked(&stream.a, &stream.b);
+            stats.b.is_receive_only = is_blocked(&stream.b, &stream.a);
+        }
     }
 
     /// Adds the next stream of another node's call.

@@ -378,6 +378,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let mut billing = Billing {
         source: Some((flow.transport, flow.remote)),
         route: accepted.plan.route.clone(),
+        skipped_trunks: accepted.plan.skipped.as_slice().into(),
         user: a.user.as_ref().map(Into::into),
         fields: candidate.fields.clone(),
         ..Billing::default()

@@ -411,7 +411,7 @@ impl Search {
         let (permit, fraud_entry) =
             permission::admit(cx, &caller, charged, &plan, &mut self.claims)?;
         if contact.way != Initiation::Reroute {
-            account.facts.redirected(plan.route.clone(), by.owner());
+            account.facts.redirected(&plan, by.owner());
         }
         self.controlled_routes.extend(controlled_route);
         self.redirections.counted = (true, fraud_entry.is_some());

@@ -77,6 +77,7 @@ fn record(cx: &mut Cx<'_>, candidate: &Candidate, accepted: &Accepted, contacts:
     };
     let billing = &mut cdr.billing;
     billing.route = accepted.plan.route.clone();
+    billing.skipped_trunks = accepted.plan.skipped.as_slice().into();
     billing.number = contacts.first().map_or("", |contact| &contact.number).into();
     billing.user = accepted.originator.user().map(Into::into);
     billing.fields = candidate.fields.clone();

@@ -140,6 +140,7 @@ impl Context {
             && let Some(plan) = self.targets.plan()
         {
             cdr.billing.route = plan.route.clone();
+            cdr.billing.skipped_trunks = plan.skipped.as_slice().into();
             cdr.billing.number = plan.called().into();
         }
     }

@@ -101,6 +101,20 @@ fn the_cdr_of_a_refused_call_names_the_limit_and_its_value() {
 }
 
 #[test]
+fn the_cdr_names_a_full_trunk_that_was_skipped_and_the_status_of_the_next_one() {
+    let mut settings = Settings::new();
+    settings.one.limits.max_calls = Some(0);
+    let mut w = settings.begin();
+    let text = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &text);
+    let invite = passing(&mut w, Who::C, "INVITE");
+    w.answer(Who::C, &invite, 503, "caroltag", "");
+    let cdr = &w.cdrs[0];
+    assert_eq!(*cdr.billing.skipped_trunks, [("one".into(), crate::grounds::Unusable::Full)]);
+    assert_eq!(cdr.hangup(), "the called side refused with 503 Service Unavailable");
+}
+
+#[test]
 fn fraud_calls_per_minute_and_emergency_calls_pass() {
     let per_minute = FraudProfile { calls_per_minute: critical(3), ..profile("minute") };
     let mut w = world(GuardConfig { fraud: vec![per_minute], ..GuardConfig::default() });

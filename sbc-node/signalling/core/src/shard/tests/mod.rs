@@ -56,6 +56,7 @@ mod listeners;
 mod matrix;
 mod media_end;
 mod media_security;
+mod missing_audio;
 mod moves;
 mod moving_legs;
 mod msrp;

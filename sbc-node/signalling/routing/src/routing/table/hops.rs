@@ -87,6 +87,8 @@ impl Table {
             let mode = source.config.mode;
             let seeker = Seeker { query, mode, passes_limits: emergency, precedence, is_signed };
             let found = self.hops(now, &group, seeker, numbers, rng);
+            plan.skipped.extend(self.skipped_trunks(now, &group, seeker, &found.usable));
+            plan.skipped.truncate(MAX_HOPS);
             for (availability, hop) in found.last_resorts {
                 last_resorts.push((availability, Hop { chosen: chosen.clone(), ..hop }));
             }
@@ -177,23 +179,18 @@ impl Table {
                 about.notes.push(format!("{owner} is on an interface of another mode"));
                 continue;
             }
-            let gate = &trunk.state.gate;
-            let state = if !trunk.is_enabled() {
-                Unusable::Disabled
-            } else if let Some(denial) = gate.obstacle(&trunk.config.limits, full, now_ns) {
-                if about.limit.is_none() {
-                    about.limit = trunk.config.limits.describe(denial, owner.clone());
-                }
-                Unusable::Full
-            } else if self.peers(now, trunk, seeker.precedence).is_empty() {
-                Unusable::Down
-            } else {
+            let Some(state) = self.unusable_state(now, trunk, seeker) else {
                 // The note about the group stands for its trunks.
                 if is_group_full {
                     about.unusable_trunks.push((Arc::clone(trunk.name()), Unusable::Full));
                 }
                 continue;
             };
+            if state == Unusable::Full && about.limit.is_none() {
+                let limits = &trunk.config.limits;
+                let denial = trunk.state.gate.obstacle(limits, full, now_ns);
+                about.limit = denial.and_then(|denial| limits.describe(denial, owner.clone()));
+            }
             about.notes.push(format!("{owner} is {}", state.as_str()));
             about.unusable_trunks.push((Arc::clone(trunk.name()), state));
         }
@@ -202,6 +199,40 @@ impl Table {
             None => (500, "Server Internal Error"),
         };
         Reject { about, ..Reject::new(status, reason, RejectCause::NoTrunk) }
+    }
+
+    /// The members of a group that have no hop in `hops` because they are disabled, full or down. The CDR
+    /// names them, so that an operator can see why a call has left by another trunk.
+    pub(super) fn skipped_trunks(
+        &self,
+        now: Instant,
+        group: &Group,
+        seeker: Seeker<'_>,
+        hops: &[Hop],
+    ) -> Vec<(Arc<str>, Unusable)> {
+        let missing =
+            group.members.iter().filter(|(_, id)| hops.iter().all(|it| it.trunk.id != *id));
+        missing
+            .filter_map(|(_, id)| self.trunk(*id))
+            .filter(|trunk| trunk.config.mode == seeker.mode)
+            .filter_map(|trunk| {
+                Some((trunk.name().clone(), self.unusable_state(now, trunk, seeker)?))
+            })
+            .take(MAX_HOPS)
+            .collect()
+    }
+
+    /// The reason why a trunk cannot take a request now, if there is one.
+    fn unusable_state(&self, now: Instant, trunk: &Trunk, seeker: Seeker<'_>) -> Option<Unusable> {
+        if !trunk.is_enabled() {
+            return Some(Unusable::Disabled);
+        }
+        let denial =
+            trunk.state.gate.obstacle(&trunk.config.limits, seeker.query.full, self.ns(now));
+        if denial.is_some() && !seeker.passes_limits {
+            return Some(Unusable::Full);
+        }
+        self.peers(now, trunk, seeker.precedence).is_empty().then_some(Unusable::Down)
     }
 
     /// The hops of a group that can take the request.

@@ -100,6 +100,7 @@ impl Table {
             redirect: None,
             proxy: route.config.proxy,
             route: route.config.name.clone(),
+            skipped: self.skipped_trunks(now, &group, seeker, &targets),
             targets,
             fallback,
             emergency,
