@@ -45,13 +45,13 @@ pub(super) struct Round {
 }
 
 /// The generation of the rules, and the indexes of both devices, for which a verdict holds.
-pub(super) type Basis = (u64, [Option<u32>; 2]);
+pub(super) type VerdictInputs = (u64, [Option<u32>; 2]);
 
 /// The state of the firewall's verdict on an installed flow.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Checked {
+pub(super) struct FirewallState {
     /// `None` for a flow that was taken over, until its first review.
-    pub(super) basis: Option<Basis>,
+    pub(super) inputs: Option<VerdictInputs>,
     /// The number of rounds in which connection tracking was asked about the flow.
     pub(super) nat_rounds: u8,
 }
@@ -64,7 +64,7 @@ pub(super) struct Installed {
     pub(super) carried: Counters,
     /// The last reading of the current element.
     pub(super) last: Counters,
-    pub(super) checked: Checked,
+    pub(super) firewall_state: FirewallState,
 }
 
 impl Installed {
@@ -255,7 +255,7 @@ impl Relay {
             }
             let mut ours = self.forget(id)?;
             ours.flow = *flow;
-            ours.checked = Checked::default();
+            ours.firewall_state = FirewallState::default();
             self.by_key.insert(ours.element.key, flow.id);
             self.flows.insert(flow.id, ours);
             self.totals.promoted += 1;
@@ -345,7 +345,7 @@ impl Relay {
             element,
             carried: Counters::default(),
             last: Counters::default(),
-            checked: self.admitted(&flow, &element),
+            firewall_state: self.new_firewall_state(&flow, &element),
         };
         self.by_key.insert(element.key, id);
         self.flows.insert(id, installed);

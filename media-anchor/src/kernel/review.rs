@@ -10,7 +10,7 @@ use super::element::Element;
 use super::firewall::{FlowCheck, RoutedFlow};
 use super::network::Route;
 use super::plan::Reason;
-use super::relay::{Basis, Checked, Relay, Round};
+use super::relay::{FirewallState, Relay, Round, VerdictInputs};
 use crate::offload::Flow;
 
 /// Maximum number of flows that one poll reviews, and its maximum time. Beyond ten times that many
@@ -34,9 +34,12 @@ impl Relay {
     }
 
     /// The state of a flow that [`Relay::admit`] has just let into the kernel.
-    pub(super) fn admitted(&mut self, flow: &Flow, element: &Element) -> Checked {
+    pub(super) fn new_firewall_state(&mut self, flow: &Flow, element: &Element) -> FirewallState {
         let devices = self.devices_of(flow, element);
-        Checked { basis: self.firewall.as_ref().map(|it| basis(it, &devices)), nat_rounds: 0 }
+        FirewallState {
+            inputs: self.firewall.as_ref().map(|it| verdict_inputs(it, &devices)),
+            nat_rounds: 0,
+        }
     }
 
     /// Reviews the next part of the flows.
@@ -70,18 +73,18 @@ impl Relay {
         else {
             return Ok(());
         };
-        let checked = &mut installed.checked;
+        let state = &mut installed.firewall_state;
         let [ingress, egress] = devices.each_ref().map(Option::as_ref);
         let routed = RoutedFlow { flow, ingress, egress };
-        let basis = basis(firewall, &devices);
-        match checked.basis.replace(basis) {
+        let inputs = verdict_inputs(firewall, &devices);
+        match state.inputs.replace(inputs) {
             // It was a standby flow until now.
             None => return firewall.check_new(&routed),
-            Some(former) if former != basis => return firewall.check_running(&routed),
+            Some(former) if former != inputs => return firewall.check_running(&routed),
             Some(_) => {}
         }
-        if checked.nat_rounds < NAT_ROUNDS && !flow.id.is_standby() {
-            checked.nat_rounds += 1;
+        if state.nat_rounds < NAT_ROUNDS && !flow.id.is_standby() {
+            state.nat_rounds += 1;
             firewall.check_connections(flow)?;
         }
         Ok(())
@@ -112,6 +115,6 @@ impl Relay {
     }
 }
 
-fn basis(firewall: &FlowCheck, devices: &[Option<Device>; 2]) -> Basis {
+fn verdict_inputs(firewall: &FlowCheck, devices: &[Option<Device>; 2]) -> VerdictInputs {
     (firewall.generation(), devices.each_ref().map(|device| device.as_ref().map(|it| it.index)))
 }
