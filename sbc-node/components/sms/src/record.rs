@@ -1,7 +1,7 @@
 //! The CDRs of texts. The id of one follows from its key, so a record that two holders write counts once.
 
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate, Written};
+use sbc_core::contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate};
 use sbc_core::sip::{escape_user, reason_phrase};
 use sbc_edge::cluster::keys::lookup;
 
@@ -76,30 +76,14 @@ impl Folders {
             TextFate::Unconfirmed => (504, EndedBy::Callee),
         };
         Cdr {
-            call: id_of(key),
             started_ms: self.now.unix_ms.saturating_sub(self.age_ms(key).unwrap_or(0)),
-            ringing_ms: None,
-            answered_ms: None,
-            ended_ms: self.now.unix_ms,
             dialled: uri(to),
             from: uri(from),
             to: uri(to),
-            from_name: String::new(),
-            a: CdrLeg::default(),
-            b: None,
-            attempts: Vec::new(),
             status,
             reason: reason_phrase(status).to_owned(),
-            ended_by,
-            end_reason: None,
-            codecs: Vec::new(),
-            media: Vec::new(),
-            recordings: Vec::new(),
-            replicated: false,
-            written: Written::Never,
             billing: Billing { number: to.into(), sms: Some(Box::new(text)), ..Billing::default() },
-            refused: None,
-            bot: None,
+            ..Cdr::new(id_of(key), self.now.unix_ms, ended_by)
         }
     }
 }

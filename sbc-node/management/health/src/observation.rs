@@ -207,30 +207,11 @@ mod tests {
             member: None,
         });
         Cdr {
-            call: CallId(1),
-            started_ms: 0,
-            ringing_ms: None,
-            answered_ms: None,
             ended_ms: 10,
-            dialled: String::new(),
-            from: String::new(),
-            to: String::new(),
-            from_name: String::new(),
             a: leg("pbx"),
-            b: None,
             attempts: attempts.collect(),
             status: 500,
-            reason: String::new(),
-            ended_by: EndedBy::Callee,
-            end_reason: None,
-            bot: None,
-            codecs: Vec::new(),
-            media: Vec::new(),
-            recordings: Vec::new(),
-            replicated: false,
-            written: Default::default(),
-            billing: Default::default(),
-            refused: None,
+            ..Cdr::new(CallId(1), 0, EndedBy::Callee)
         }
     }
 

@@ -54,9 +54,6 @@ pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {
     let a = record.a.unwrap_or_default();
     let caller = NameAddr::from_value(&a.remote).ok();
     Cdr {
-        call,
-        started_ms,
-        ringing_ms: None,
         answered_ms: is_answered.then_some(record.answered_ms),
         ended_ms: ended_ms.max(record.answered_ms).max(started_ms),
         dialled: redact::uri(&record.dialled).into_owned(),
@@ -65,19 +62,13 @@ pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {
         from_name: caller.map(|name| name.display_name().into_owned()).unwrap_or_default(),
         a: cdr_leg(&a),
         b: record.b.as_ref().map(cdr_leg),
-        attempts: Vec::new(),
         status,
         reason: reason_phrase(status).to_owned(),
-        ended_by: EndedBy::Sbc(EndCause::InternalError),
         end_reason: Some(REASON.to_owned()),
-        bot: None,
-        codecs: Vec::new(),
-        media: Vec::new(),
-        recordings: Vec::new(),
         replicated: true,
         written: Written::Committed,
         billing,
-        refused: None,
+        ..Cdr::new(call, started_ms, EndedBy::Sbc(EndCause::InternalError))
     }
 }
 

@@ -20,6 +20,36 @@ use crate::routing::{RejectCause, TrunkConfig};
 use crate::script::Vars;
 
 impl Cdr {
+    /// A record that begins and ends at `at_ms`, without parties, targets, a response or media.
+    pub fn new(call: CallId, at_ms: u64, ended_by: EndedBy) -> Cdr {
+        Cdr {
+            call,
+            started_ms: at_ms,
+            ringing_ms: None,
+            answered_ms: None,
+            ended_ms: at_ms,
+            dialled: String::new(),
+            from: String::new(),
+            to: String::new(),
+            from_name: String::new(),
+            a: CdrLeg::default(),
+            b: None,
+            attempts: Vec::new(),
+            status: 0,
+            reason: String::new(),
+            ended_by,
+            end_reason: None,
+            codecs: Vec::new(),
+            media: Vec::new(),
+            recordings: Vec::new(),
+            replicated: false,
+            written: Written::Never,
+            billing: Billing::default(),
+            refused: None,
+            bot: None,
+        }
+    }
+
     /// The outcome of the call in its queue or park slot, and the time that it has waited there.
     pub fn queue(&self) -> Option<(QueueVisit, u64)> {
         let mut visit = QueueVisit::clone(self.billing.queue.as_ref()?);

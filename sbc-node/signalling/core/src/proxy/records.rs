@@ -13,7 +13,7 @@ use rand::Rng;
 
 use super::cx::{Cx, Refusal};
 use crate::call_id::CallId;
-use crate::contract::{Billing, Cdr, CdrLeg, EndCause, EndedBy, Event, Output, Refused, Written};
+use crate::contract::{Billing, Cdr, CdrLeg, EndCause, EndedBy, Event, Output, Refused};
 use crate::net::Flow;
 use crate::redact;
 use crate::routing::Trunk;
@@ -74,12 +74,9 @@ pub(super) fn begin(
     }
     let now_ms = cx.clock.unix_ms(cx.now);
     let from = invite.from().ok()?;
+    // This stays if no response and no BYE gives the call another end.
+    let ended_by = EndedBy::Sbc(EndCause::NoBye);
     Some(Box::new(Cdr {
-        call: CallId(cx.txn.ids().rng().next_u64()),
-        started_ms: now_ms,
-        ringing_ms: None,
-        answered_ms: None,
-        ended_ms: now_ms,
         dialled: redact::uri(invite.request_uri_str()).into_owned(),
         from: redact::uri(from.uri_str).into_owned(),
         to: redact::uri(invite.to().ok()?.uri_str).into_owned(),
@@ -91,21 +88,8 @@ pub(super) fn begin(
             peer: Some(flow.remote),
             ..CdrLeg::default()
         },
-        b: None,
-        attempts: Vec::new(),
-        status: 0,
-        reason: String::new(),
-        // It stays if no response and no BYE gives the call another end.
-        ended_by: EndedBy::Sbc(EndCause::NoBye),
-        end_reason: None,
-        codecs: Vec::new(),
-        media: Vec::new(),
-        recordings: Vec::new(),
-        replicated: false,
-        written: Written::Never,
         billing: Billing { source: Some((flow.transport, flow.remote)), ..Billing::default() },
-        refused: None,
-        bot: None,
+        ..Cdr::new(CallId(cx.txn.ids().rng().next_u64()), now_ms, ended_by)
     }))
 }
 

@@ -9,9 +9,7 @@ use crate::b2bua::call::Recipient;
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, new_call_id, users_trunk};
 use crate::b2bua::message::{charging_vector, secure, wire};
 use crate::call_id::CallId;
-use crate::contract::{
-    Billing, Cdr, CdrLeg, Destination, EndCause, EndedBy, Event, Refused, Written,
-};
+use crate::contract::{Billing, Cdr, CdrLeg, Destination, EndCause, EndedBy, Event, Refused};
 use crate::guard::Guard;
 use crate::net::Flow;
 use crate::redact;
@@ -84,12 +82,12 @@ pub(crate) fn cdr_without_call(
     let from = cx.env.routing.table().trunk_by_name(&trunk);
     let vector =
         from.and_then(|from| charging_vector::received(message, &from.config)).map(Arc::new);
+    let ended_by = match status {
+        // The caller cancelled before the call was routed.
+        487 => EndedBy::Caller,
+        _ => EndedBy::Sbc(EndCause::Refused),
+    };
     Cdr {
-        call,
-        started_ms: cx.unix_ms(),
-        ringing_ms: None,
-        answered_ms: None,
-        ended_ms: cx.unix_ms(),
         dialled: redact::uri(message.request_uri_str()).into_owned(),
         from: text(message.from().ok().map(|f| f.uri_str)),
         to: text(message.to().ok().map(|t| t.uri_str)),
@@ -102,24 +100,10 @@ pub(crate) fn cdr_without_call(
             peer: Some(flow.remote),
             ..CdrLeg::default()
         },
-        b: None,
-        attempts: Vec::new(),
         status,
         reason: crate::sip::reason_phrase(status).to_owned(),
-        ended_by: match status {
-            // The caller cancelled before the call was routed.
-            487 => EndedBy::Caller,
-            _ => EndedBy::Sbc(EndCause::Refused),
-        },
-        end_reason: None,
-        bot: None,
-        codecs: Vec::new(),
-        media: Vec::new(),
-        recordings: Vec::new(),
-        replicated: false,
-        written: Written::Never,
         billing: Billing { source, vector, ..Billing::default() },
-        refused: None,
+        ..Cdr::new(call, cx.unix_ms(), ended_by)
     }
 }
 
