@@ -47,7 +47,7 @@ const START: &str = r#"<Start><Stream url="ws://10.2.0.10:8080/" track="both_tra
 const CLIP: &str = "clip.wav";
 const ECHO_HZ: u32 = 600;
 
-/// The person with the number 41 is at port 5110, and so on.
+/// The person with the number 41 is at port 5110, and so on. Its phone responds only when the test has come to it.
 fn with_persons_and_speech(dir: &Path, config: String) -> String {
     let clip = dir.join(CLIP).display().to_string();
     if !Path::new(&clip).exists() {
@@ -57,7 +57,8 @@ fn with_persons_and_speech(dir: &Path, config: String) -> String {
     let person = |number| {
         format!(
             "[[trunk]]\nname = \"person-{number}\"\ninterface = \"core\"\npeers = \"10.2.0.10:51{number}0\"\n\
-             sources = \"10.2.0.10:51{number}0\"\ncodecs = {{ transcode = \"PCMA\" }}\n\n\
+             sources = \"10.2.0.10:51{number}0\"\ncodecs = {{ transcode = \"PCMA\" }}\n\
+             failover = {{ no-answer = \"off\" }}\n\n\
              [[route]]\nruri = \"4{number}\"\ntarget = \"person-{number}\"\n\n"
         )
     };
@@ -254,8 +255,10 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
     wait_for("the beep", LONG, || bot.events("answered").contains(&beep).then_some(()));
 
     let fetching = stage.call(34, &[r#"<Play digits="1"/><Redirect>/later</Redirect>"#]);
+    // The next call's reply would go to this request, if it came first.
+    let _unanswered_document = stage.webhook.next();
     let loading = stage.call(37, &[&format!(r#"<Play digits="1"/><Play>{CLIP}</Play>{CONNECT}"#)]);
-    let _unanswered = [(); 2].map(|()| stage.webhook.next());
+    let _unanswered_file = stage.webhook.next();
     waiting.handset.wait_hears(MUSIC_HZ);
     let pausing = stage.call(33, &[&format!(r#"<Play digits="1"/><Pause length="5"/>{CONNECT}"#)]);
 

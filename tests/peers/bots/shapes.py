@@ -9,6 +9,7 @@ then echoes the caller, and decides to end the call at a DTMF digit. Each prints
 
 import asyncio
 import base64
+import json
 import socket
 import sys
 import uuid
@@ -17,7 +18,7 @@ from urllib.parse import parse_qsl, urlencode
 import aiohttp
 import numpy
 import uvicorn
-from fastapi import FastAPI, HTTPException, Request, Response, WebSocket
+from fastapi import FastAPI, HTTPException, Request, Response, WebSocket, WebSocketDisconnect
 from pipecat.audio.utils import create_stream_resampler, pcm_to_ulaw
 from pipecat.frames.frames import EndFrame, InputAudioRawFrame, InputDTMFFrame, OutputAudioRawFrame
 from pipecat.pipeline.pipeline import Pipeline
@@ -72,17 +73,30 @@ def connect(url, before="", after=""):
     return Response(f'<?xml version="1.0" encoding="UTF-8"?>\n{text}', media_type="text/xml")
 
 
+async def messages(stream):
+    """Unlike `iter_json`, this goes on after a failed send, up to the last message that has arrived."""
+    while (received := await stream.receive())["type"] == "websocket.receive":
+        yield json.loads(received["text"])
+
+
 async def converse(name, stream, frames_in_a_piece=1, marks_each_piece=False):
     """Runs the model until the caller presses a key, and returns `start`; or until the stream stops."""
-    start, heard = None, b""
+    start, heard, is_closed = None, b"", False
 
     async def speak(audio):
+        nonlocal is_closed
+        if is_closed:
+            return
         media = {"payload": base64.b64encode(audio).decode()}
-        await stream.send_json({"event": "media", "streamSid": start["streamSid"], "media": media})
-        if marks_each_piece:
-            await stream.send_json({"event": "mark", "streamSid": start["streamSid"], "mark": {"name": "piece"}})
+        try:
+            await stream.send_json({"event": "media", "streamSid": start["streamSid"], "media": media})
+            if marks_each_piece:
+                await stream.send_json({"event": "mark", "streamSid": start["streamSid"], "mark": {"name": "piece"}})
+        except WebSocketDisconnect:
+            # A slow bot still echoes old audio when the call has ended. `stop` waits behind that audio.
+            is_closed = True
 
-    async for message in stream.iter_json():
+    async for message in messages(stream):
         if message["event"] == "start":
             start = message["start"]
             tell(name, "start")
