@@ -24,8 +24,8 @@ pub const OWNERS: &[u8] = item_kinds::OWNERS.prefix.as_bytes();
 pub const MESSAGES: &[u8] = item_kinds::MESSAGES.prefix.as_bytes();
 /// The names of XCAP documents begin with this, and go on with a folder and the address of record.
 pub const DOCUMENTS: &[u8] = item_kinds::XCAP_DOCUMENTS.prefix.as_bytes();
-/// The folders of presence rules and of resource lists.
-pub const DOCUMENT_FOLDERS: [&str; 2] = ["r/", "l/"];
+/// The folders of presence rules, of resource lists and of RLS services.
+pub const DOCUMENT_FOLDERS: [&str; 3] = ["r/", "l/", "s/"];
 
 /// The user to whom the settings and stored messages of an address belong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub fn address_of(name: &[u8], value: &[u8]) -> Option<Box<str>> {
 }
 
 /// The names that the XCAP documents of an address have.
-pub fn document_names(aor: &str) -> [String; 2] {
+pub fn document_names(aor: &str) -> [String; 3] {
     DOCUMENT_FOLDERS.map(|folder| item_kinds::XCAP_DOCUMENTS.name(&[folder, aor].concat()))
 }
 

@@ -1,5 +1,7 @@
 //! The URL of a document or of a part of it (RFC 4825 §6), and the addresses of users.
 
+use std::borrow::Cow;
+
 use sbc_core::registrar::RegistrarPolicy;
 use sbc_core::sip::{UriRef, percent_decode};
 
@@ -46,7 +48,12 @@ impl Address {
 /// `user@host` of an XUI or of a watcher's URI. A telephone number, and a user at an IP address as some
 /// phones know the SBC, belong to `home`.
 pub(crate) fn aor_in(uri: &str, home: &str, policy: &RegistrarPolicy) -> Option<String> {
-    let uri = uri.trim();
+    let mut uri = Cow::Borrowed(uri.trim());
+    // Blink escapes every URI as a whole: `sip%3Abob%40example.com`.
+    if !uri.contains([':', '@']) {
+        uri = percent_decode(&uri).into_owned().into();
+    }
+    let uri = &*uri;
     let (scheme, rest) = uri.split_once(':').unwrap_or(("sip", uri));
     let uri = match &*scheme.to_ascii_lowercase() {
         "sip" | "sips" | "pres" | "im" | "xmpp" => format!("sip:{rest}"),

@@ -5,16 +5,18 @@ use std::collections::{BTreeSet, HashSet};
 
 use roxmltree::{Document, Node};
 use sbc_core::presence::rules::{Condition, Many, Names, Permissions, Rule, Rules};
-use sbc_core::presence::xml;
+use sbc_core::presence::{PersonalLists, xml};
 use sbc_core::registrar::{RegistrarPolicy, Users};
 
 use crate::address::{Address, aor_in};
 use crate::schema::{handling, time_ms};
-use crate::usage::{LISTS, OMA_POLICY, POLICY, RULES, Usage, attribute, named, read};
+use crate::usage::{LISTS, OMA_POLICY, POLICY, RULES, SERVICES, Usage, attribute, named, read};
 
 /// The elements of lists that one user's rules may reach. References could multiply them, and every node
 /// holds them in memory.
 const ENTRIES_MAX: usize = 5_000;
+/// The members of one personal list, as for a list in the configuration. Further ones are left out.
+const MEMBERS_MAX: usize = 200;
 /// A reference counts as this many, because it searches the document.
 const REFERENCE_WEIGHT: usize = 10;
 
@@ -48,14 +50,7 @@ struct Compiler<'a> {
 pub(crate) fn compile(author: Author<'_>, rules: &str, lists: &str, now_ms: u64) -> Compiled {
     let Some(rules) = read(rules) else { return Compiled::default() };
     let lists = read(lists);
-    let mut compiler = Compiler {
-        author,
-        lists: lists.as_ref(),
-        now_ms,
-        until_ms: None,
-        entries: 0,
-        spellings: RefCell::default(),
-    };
+    let mut compiler = Compiler::new(author, lists.as_ref(), now_ms);
     let all = || named(rules.root_element(), (POLICY, "rule"));
     // By RFC 5025 §3.3, rules without any transformation would show nobody anything. No author means that.
     let restricts = all().any(|rule| parts(rule, "transformations").next().is_some());
@@ -77,6 +72,29 @@ pub(crate) fn compile(author: Author<'_>, rules: &str, lists: &str, now_ms: u64)
         until_ms: compiler.until_ms,
         spellings: compiler.spellings.into_inner(),
     }
+}
+
+/// The lists that a user may subscribe to, from its `rls-services` (RFC 4826 §4). Only a service with the name of a
+/// personal list counts, so nobody can take another's address. Its members must be in the user's own domain.
+pub(crate) fn compile_services(author: Author<'_>, services: &str, lists: &str) -> PersonalLists {
+    let Some(services) = read(services) else { return PersonalLists::of(author.aor, |_| None) };
+    let lists = read(lists);
+    let home = author.aor.rsplit('@').next().unwrap_or_default();
+    let aor_of = |uri: &str| aor_in(uri, home, author.policy);
+    PersonalLists::of(author.aor, |name| {
+        let mut all = named(services.root_element(), (SERVICES, "service"));
+        let service =
+            all.find(|it| attribute(*it, "uri").and_then(aor_of).as_deref() == Some(name))?;
+        let mut compiler = Compiler::new(author, lists.as_ref(), 0);
+        let referred = named(service, (SERVICES, "resource-list"));
+        let mut open: Vec<_> =
+            referred.filter_map(|url| compiler.follow(&xml::text(url))).collect();
+        open.extend(named(service, (SERVICES, "list")).flat_map(xml::children));
+        let members = compiler.entries_in(open).into_iter().filter_map(aor_of);
+        let members: BTreeSet<_> =
+            members.filter(|it| it.rsplit('@').next() == Some(home)).collect();
+        Some(members.into_iter().take(MEMBERS_MAX).map(Box::from).collect())
+    })
 }
 
 /// The address by which the core knows the watcher with this address or alias.
@@ -134,6 +152,17 @@ fn permissions(rule: Node<'_, '_>) -> Permissions {
 }
 
 impl<'a> Compiler<'a> {
+    fn new(author: Author<'a>, lists: Option<&'a Document<'a>>, now_ms: u64) -> Compiler<'a> {
+        Compiler {
+            author,
+            lists,
+            now_ms,
+            until_ms: None,
+            entries: 0,
+            spellings: RefCell::default(),
+        }
+    }
+
     /// `None` if the rule matches nobody now.
     fn conditions(&mut self, rule: Node<'_, '_>) -> Option<Vec<Condition>> {
         let mut conditions = Vec::new();
@@ -196,25 +225,32 @@ impl<'a> Compiler<'a> {
     /// The entries of the lists that a condition names, with those of the lists in them.
     fn listed(&mut self, condition: Node<'_, '_>) -> Names {
         let anchors = xml::children(condition).filter_map(|entry| attribute(entry, "anc"));
-        let mut open: Vec<_> = anchors.filter_map(|url| self.follow(url)).collect();
+        let open = anchors.filter_map(|url| self.follow(url)).collect();
+        let entries = self.entries_in(open);
+        let addresses = entries.into_iter().filter_map(|uri| self.address(uri)).collect();
+        Names { addresses, ..Names::default() }
+    }
+
+    /// The URIs of the entries that these elements of lists are, contain or refer to.
+    fn entries_in(&mut self, mut open: Vec<Node<'a, 'a>>) -> Vec<&'a str> {
         let mut seen = HashSet::new();
-        let mut names = Names::default();
+        let mut uris = Vec::new();
         while let Some(element) = open.pop() {
             let is_of_lists = element.tag_name().namespace() == Some(LISTS);
-            if !is_of_lists || !seen.insert(element.id()) || self.entries > ENTRIES_MAX {
+            if !is_of_lists || !seen.insert(element) || self.entries > ENTRIES_MAX {
                 continue;
             }
             self.entries += 1;
             let value = |name| attribute(element, name).unwrap_or_default();
             match element.tag_name().name() {
                 "list" => open.extend(xml::children(element)),
-                "entry" => names.addresses.extend(self.address(value("uri"))),
+                "entry" => uris.push(value("uri")),
                 "entry-ref" => open.extend(self.follow(value("ref"))),
                 "external" => open.extend(self.follow(value("anchor"))),
                 _ => {}
             }
         }
-        names
+        uris
     }
 
     /// The element of the user's own lists that a URL selects. Its host is ignored, and nothing is fetched.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use sbc_core::contract::{Input, RegistrarConfig};
 use sbc_core::presence::rules::Rules;
-use sbc_core::presence::{PresenceUpdate, RuleChanges};
+use sbc_core::presence::{PersonalLists, PresenceUpdate, RuleChanges};
 use sbc_core::registrar::{RegistrarPolicy, Users};
 use sbc_files::time::unix_ms;
 use sbc_runtime::driver::{Driver, Pace};
@@ -16,8 +16,10 @@ use sbc_runtime::users::next_record;
 use sbc_runtime::{InForce, Running};
 use sbc_table::RowNews;
 
-use crate::compile::{Author, compile, main_address};
-use crate::store::{LISTS_FOLDER, OpenWrite, OwnerRow, RULES_FOLDER, Store, deletions};
+use crate::compile::{Author, compile, compile_services, main_address};
+use crate::store::{
+    LISTS_FOLDER, OpenWrite, OwnerRow, RULES_FOLDER, SERVICES_FOLDER, Store, deletions,
+};
 
 /// The time between two looks at the clock and the configuration.
 const TICK: Duration = Duration::from_secs(1);
@@ -187,12 +189,13 @@ impl Follower {
             } else if let Some(former) = former_users {
                 aors.extend(premises.outdated(&former, &registrar.users));
             }
+            let lists = aors.iter().map(|aor| personal_lists(&store, &registrar, aor)).collect();
             let compile = |aor: String| {
                 let rules = compile_user(&store, &registrar, &aor, &mut premises);
                 (Arc::from(aor), rules)
             };
             let users = aors.into_iter().map(compile).collect();
-            (RuleChanges { users, are_all }, premises)
+            (RuleChanges { users, lists, are_all }, premises)
         };
         let Ok((changes, premises)) = tokio::task::spawn_blocking(work).await else {
             return tracing::error!("changed presence rules are not applied");
@@ -204,6 +207,13 @@ impl Follower {
             self.driver.give(shard, Input::PresenceUpdate { aor: "".into(), update });
         }
     }
+}
+
+fn personal_lists(store: &Store, registrar: &RegistrarConfig, aor: &str) -> PersonalLists {
+    let [services, lists] = [SERVICES_FOLDER, LISTS_FOLDER]
+        .map(|folder| store.rows.lock().value(folder, aor).unwrap_or_default());
+    let author = Author { aor, policy: &registrar.policy, users: &registrar.users };
+    compile_services(author, &String::from_utf8_lossy(&services), &String::from_utf8_lossy(&lists))
 }
 
 /// `None` if the user has no rules.

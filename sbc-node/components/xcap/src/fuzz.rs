@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sbc_core::registrar::{RegistrarPolicy, Users};
 
 use crate::address::Address;
-use crate::compile::{Author, compile};
+use crate::compile::{Author, compile, compile_services};
 use crate::request::{Effect, Request, Verb};
 
 /// The input is a URL, a body and a document, with a zero byte between them. Nothing panics, a stored
@@ -26,6 +26,7 @@ pub fn fuzz_xcap(data: &[u8]) {
     let (policy, users) = (RegistrarPolicy::default(), Users::default());
     let author = Author { aor: "bob@example.com", policy: &policy, users: &users };
     compile(author, &String::from_utf8_lossy(document), &String::from_utf8_lossy(body), 0);
+    compile_services(author, &String::from_utf8_lossy(document), &String::from_utf8_lossy(body));
 }
 
 /// The next text of the document; `None` if the request writes nothing.

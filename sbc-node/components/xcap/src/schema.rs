@@ -10,13 +10,14 @@ use sbc_core::presence::xml;
 use sbc_files::time::days_until;
 
 use crate::fault::Fault;
-use crate::usage::{LISTS, POLICY, RULES, Usage, attribute};
+use crate::usage::{LISTS, POLICY, RULES, SERVICES, Usage, attribute};
 
 /// `root` is the root element.
 pub(crate) fn check(usage: Usage, root: Node<'_, '_>) -> Result<(), Fault> {
     let (namespace, name, rule) = match usage {
         Usage::Rules => (POLICY, "ruleset", "the root is ruleset of common-policy"),
         Usage::Lists => (LISTS, "resource-lists", "the root is resource-lists"),
+        Usage::Services => (SERVICES, "rls-services", "the root is rls-services"),
         Usage::Capabilities => return Err(Fault::ReadOnly),
     };
     if !root.has_tag_name((namespace, name)) {
@@ -35,6 +36,9 @@ fn children_of(parent: &str) -> &'static [&'static str] {
         "many" => &["except"],
         "validity" => &["from", "until"],
         "resource-lists" => &["list"],
+        "rls-services" => &["service"],
+        "service" => &["resource-list", "list", "packages"],
+        "packages" => &["package"],
         "list" => &["display-name", "list", "entry", "entry-ref", "external"],
         "entry" | "entry-ref" | "external" => &["display-name"],
         _ => &[],
@@ -47,7 +51,7 @@ fn key_of(element: &str) -> Option<(&'static str, bool)> {
     match element {
         "rule" => Some(("id", true)),
         "list" => Some(("name", false)),
-        "entry" => Some(("uri", true)),
+        "entry" | "service" => Some(("uri", true)),
         "entry-ref" => Some(("ref", true)),
         "external" => Some(("anchor", false)),
         _ => None,
@@ -73,7 +77,9 @@ fn check_children(parent: Node<'_, '_>, namespace: &str, path: &str) -> Result<(
                     return Err(Fault::NotUnique(format!("{path}/@{key}")));
                 }
                 None if is_required => {
-                    return Err(Fault::Invalid("a rule needs id, an entry uri, an entry-ref ref"));
+                    return Err(Fault::Invalid(
+                        "a rule needs id, an entry or a service uri, an entry-ref ref",
+                    ));
                 }
                 Some(_) | None => {}
             }

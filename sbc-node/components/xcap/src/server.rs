@@ -28,7 +28,7 @@ use crate::address::{Address, aor_in};
 use crate::fault::Fault;
 use crate::follower::has_rules;
 use crate::request::{Effect, Request, Success, Verb};
-use crate::store::{LISTS_FOLDER, RULES_FOLDER, Store};
+use crate::store::{LISTS_FOLDER, RULES_FOLDER, SERVICES_FOLDER, Store};
 use crate::usage::{CAPABILITIES, DOCUMENT_BYTES_MAX, Usage};
 
 pub(crate) const LIMITS: Limits =
@@ -246,8 +246,11 @@ impl Server {
         if request.verb != Verb::Get {
             self.count_write(aor)?;
         }
-        let folder =
-            if request.address.usage == Usage::Rules { RULES_FOLDER } else { LISTS_FOLDER };
+        let folder = match request.address.usage {
+            Usage::Rules => RULES_FOLDER,
+            Usage::Services => SERVICES_FOLDER,
+            Usage::Lists | Usage::Capabilities => LISTS_FOLDER,
+        };
         let key = [folder, aor].concat();
         let lane = store.lane(aor).await.ok_or(Refusal::Unavailable)?;
         for _ in 0..ATTEMPTS_MAX {

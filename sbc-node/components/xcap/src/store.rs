@@ -24,6 +24,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 pub(crate) const RULES_FOLDER: &str = DOCUMENT_FOLDERS[0];
 pub(crate) const LISTS_FOLDER: &str = DOCUMENT_FOLDERS[1];
+pub(crate) const SERVICES_FOLDER: &str = DOCUMENT_FOLDERS[2];
 
 /// A document. Its key is its folder and an address of its user.
 pub(crate) struct Text(pub(crate) String);
@@ -176,7 +177,7 @@ impl Store {
 }
 
 /// The writes that delete all documents of an address.
-pub(crate) fn deletions(aor: &str) -> [Write; 2] {
+pub(crate) fn deletions(aor: &str) -> [Write; 3] {
     DOCUMENT_FOLDERS.map(|folder| Write::delete::<Text>(&[folder, aor].concat()))
 }
 

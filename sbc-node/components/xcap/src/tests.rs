@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use sbc_core::presence::PersonalLists;
 use sbc_core::presence::rules::{Condition, Handling, Many, Names, Permissions, Rule};
 use sbc_core::registrar::{RegistrarPolicy, Users};
 use sbc_kit::damaged;
 
 use crate::address::Address;
-use crate::compile::{Author, Compiled, compile};
+use crate::compile::{Author, Compiled, compile, compile_services};
 use crate::fault::Fault;
 use crate::fuzz::fuzz_xcap;
 use crate::request::{Effect, Request, Success, Verb};
@@ -73,7 +74,7 @@ fn rfc4825_6_urls_name_one_document_of_each_usage_below_any_root() {
     for url in [
         "/",
         "/metrics",
-        "/rls-services/users/sip:bob@example.com/index",
+        "/rls-services/global/index",
         "/resource-lists/users/sip:bob@example.com/other",
         "/resource-lists/global/index",
         "/xcap-caps/users/sip:bob@example.com/index",
@@ -353,4 +354,32 @@ proptest! {
     ) {
         fuzz_xcap(&damaged(seed.as_bytes(), &changes, None));
     }
+}
+
+#[test]
+fn rfc4826_4_blinks_services_become_personal_lists_within_the_own_domain() {
+    let service = |uri: &str, content: &str| {
+        format!(
+            "<service uri='{uri}'>{content}<packages><package>presence</package></packages></service>"
+        )
+    };
+    let reference = "<resource-list>https%3A//sbc.example.com/resource-lists/users/sip%3Abob%40example.com/index/~~/\
+                     resource-lists/list%5B%40name%3D%22rls%22%5D</resource-list>";
+    let services = format!(
+        "<rls-services xmlns='urn:ietf:params:xml:ns:rls-services' \
+         xmlns:l='urn:ietf:params:xml:ns:resource-lists'>{}{}{}</rls-services>",
+        service("sip%3Abob%2Bpresence%40example.com", reference),
+        service("sip:bob+dialog@example.com", "<list><l:entry uri='sip:dave@example.com'/></list>"),
+        service("sip:carol+presence@example.com", reference),
+    );
+    let url = "/rls-services/users/sip:bob@example.com/index";
+    assert_eq!(request(Verb::Put, url, &services).apply(None).unwrap().status, 201);
+    let content = "<list name='rls'><entry uri='sip%3Acarol%40example.com'/><entry uri='sip:eve@other.example'/></list>";
+    let (policy, users) = (RegistrarPolicy::default(), Users::default());
+    let author = Author { aor: "bob@example.com", policy: &policy, users: &users };
+    let wanted = PersonalLists::of(author.aor, |name| {
+        let member = if name == "bob+presence@example.com" { "carol" } else { "dave" };
+        Some(vec![format!("{member}@example.com").into()])
+    });
+    assert_eq!(compile_services(author, &services, &lists(content)), wanted);
 }

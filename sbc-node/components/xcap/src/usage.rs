@@ -5,6 +5,7 @@ use sbc_core::presence::xml;
 
 pub(crate) const CAPS: &str = "urn:ietf:params:xml:ns:xcap-caps";
 pub(crate) const LISTS: &str = "urn:ietf:params:xml:ns:resource-lists";
+pub(crate) const SERVICES: &str = "urn:ietf:params:xml:ns:rls-services";
 pub(crate) const POLICY: &str = "urn:ietf:params:xml:ns:common-policy";
 pub(crate) const RULES: &str = "urn:ietf:params:xml:ns:pres-rules";
 pub(crate) const OMA_POLICY: &str = "urn:oma:xml:xdm:common-policy";
@@ -22,6 +23,7 @@ pub(crate) const CAPABILITIES: &str = r#"<?xml version="1.0" encoding="UTF-8"?>
 <auid>pres-rules</auid>
 <auid>org.openmobilealliance.pres-rules</auid>
 <auid>resource-lists</auid>
+<auid>rls-services</auid>
 </auids>
 <extensions/>
 <namespaces>
@@ -31,6 +33,7 @@ pub(crate) const CAPABILITIES: &str = r#"<?xml version="1.0" encoding="UTF-8"?>
 <namespace>urn:ietf:params:xml:ns:pres-rules</namespace>
 <namespace>urn:oma:xml:xdm:common-policy</namespace>
 <namespace>urn:ietf:params:xml:ns:resource-lists</namespace>
+<namespace>urn:ietf:params:xml:ns:rls-services</namespace>
 </namespaces>
 </xcap-caps>
 "#;
@@ -41,6 +44,7 @@ pub(crate) enum Usage {
     Capabilities,
     Rules,
     Lists,
+    Services,
 }
 
 impl Usage {
@@ -49,6 +53,7 @@ impl Usage {
             "xcap-caps" => Some(Usage::Capabilities),
             "pres-rules" | "org.openmobilealliance.pres-rules" => Some(Usage::Rules),
             "resource-lists" => Some(Usage::Lists),
+            "rls-services" => Some(Usage::Services),
             _ => None,
         }
     }
@@ -57,7 +62,7 @@ impl Usage {
     /// `presrules`. Bria calls the lists `contacts-resource-list.xml`.
     pub(crate) fn has_document(self, name: &str) -> bool {
         match self {
-            Usage::Capabilities => name == "index",
+            Usage::Capabilities | Usage::Services => name == "index",
             Usage::Rules => matches!(name, "index" | "pres-rules" | "presrules"),
             Usage::Lists => matches!(name, "index" | "contacts-resource-list.xml"),
         }
@@ -68,6 +73,7 @@ impl Usage {
             Usage::Capabilities => "application/xcap-caps+xml",
             Usage::Rules => "application/auth-policy+xml",
             Usage::Lists => "application/resource-lists+xml",
+            Usage::Services => "application/rls-services+xml",
         }
     }
 
@@ -77,6 +83,7 @@ impl Usage {
             Usage::Capabilities => &[CAPS],
             Usage::Rules => &[POLICY, RULES],
             Usage::Lists => &[LISTS],
+            Usage::Services => &[SERVICES],
         }
     }
 }

@@ -15,7 +15,7 @@ use super::pidf::{self, Document, UserStatus};
 use super::resource::{Composed, fingerprint};
 use super::rules::{Handling, Identity, NAMELESS, Permissions, Rules};
 use super::watchers::Watcher;
-use super::{Package, Presence};
+use super::{Package, PersonalLists, Presence};
 use crate::registrar::Users;
 use crate::sip::value::FromValue;
 use crate::sip::{NameAddr, percent_decode};
@@ -29,7 +29,8 @@ const NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleChanges {
     pub users: Vec<(Arc<str>, Option<Arc<Rules>>)>,
-    /// No other user has rules.
+    pub lists: Vec<PersonalLists>,
+    /// No other user has rules or lists.
     pub are_all: bool,
 }
 
@@ -52,6 +53,10 @@ pub(super) enum Withheld {
 pub(super) type Excerpts = RefCell<Vec<(Permissions, Bytes)>>;
 
 impl Rulebook {
+    pub(super) fn knows(&self, address: &str) -> bool {
+        self.users.knows(address)
+    }
+
     pub(super) fn main_address<'a>(&'a self, address: &'a str) -> &'a str {
         self.users.main_address(self.users.resolve(address))
     }
@@ -153,6 +158,7 @@ impl Presence {
     }
 
     pub(super) fn rules_changed(&mut self, now: Instant, changes: &RuleChanges) {
+        self.personal_lists_changed(now, &changes.lists, changes.are_all);
         if changes.are_all {
             self.rulebook.rules = Some(HashMap::new());
         }
@@ -173,14 +179,15 @@ impl Presence {
                 None => self.judge_again(now, user),
             }
         }
-        let lists = self.policy.lists.clone();
         let changed: HashSet<&str> =
             changes.users.iter().map(|(user, _)| users.main_address(user)).collect();
         let is_changed = |member: &str| changed.contains(users.main_address(users.resolve(member)));
-        for (list, members) in &*lists {
-            if self.resources.contains_key(&**list) && members.iter().any(|it| is_changed(it)) {
-                self.changed(now, list, Package::Presence);
-            }
+        let lists = self.policy.lists.iter().chain(&self.personal_lists);
+        let affected = lists.filter(|(list, members)| {
+            self.resources.contains_key(&***list) && members.iter().any(|it| is_changed(it))
+        });
+        for list in affected.map(|(list, _)| list.clone()).collect::<Vec<_>>() {
+            self.changed(now, &list, Package::Presence);
         }
     }
 
@@ -188,7 +195,10 @@ impl Presence {
     pub(super) fn judge_all_again(&mut self, now: Instant) {
         match (self.policy.without_rules, &self.rulebook.rules) {
             // No changes arrive while the rules are off.
-            (None, _) => self.rulebook.rules = None,
+            (None, _) => {
+                self.rulebook.rules = None;
+                self.personal_lists_changed(now, &[], true);
+            }
             // They have just been turned on, and arrive in a moment.
             (Some(_), None) => return,
             (Some(_), Some(_)) => {}

@@ -17,6 +17,8 @@ use crate::transaction::UDP_LIMIT;
 
 /// The time for the response to a request in IP fragments. It covers four transmissions.
 pub const FRAGMENTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The bytes of watchers or contacts that leave room in a datagram for the headers and the rest of the document.
+pub(super) const DATAGRAM_ELEMENTS_MAX: usize = 400;
 /// The repetitions of one request.
 pub(super) const RETRIES_MAX: u8 = 5;
 /// A phone's Retry-After is cut to this range, so that it causes neither a loop nor a long silence.

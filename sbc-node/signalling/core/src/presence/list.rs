@@ -1,4 +1,4 @@
-//! Subscriptions to several users at once (RFC 4662): the operator configures the members of a
+//! Subscriptions to several users at once (RFC 4662): the operator or a user defines the members of a
 //! list, and a phone gets their states in one dialog.
 //!
 //! Members may belong to other shards. The shard of the list follows them there: it gets their
@@ -159,8 +159,7 @@ fn head(media_type: &str, id: &str) -> String {
 impl Presence {
     /// Starts following the members if a new subscription is to a list.
     pub(super) fn begin_list(&mut self, now: Instant, aor: &Arc<str>, package: Package) {
-        let lists = self.policy.lists.clone();
-        let Some(names) = lists.get(&**aor) else { return };
+        let Some(names) = self.members_of(aor).cloned() else { return };
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
         if resource.members.iter().any(|member| member.package == package) {
             return;
@@ -168,7 +167,7 @@ impl Presence {
         for name in names {
             let document = Bytes::new();
             let excerpts = Excerpts::default();
-            resource.members.push(Member { name: (**name).into(), package, document, excerpts });
+            resource.members.push(Member { name: name.into(), package, document, excerpts });
         }
         self.ask_members(aor, package);
         self.expires_at(now + RENEWED, aor);
@@ -179,21 +178,31 @@ impl Presence {
         let lists = self.policy.lists.clone();
         let added = lists.keys().filter(|name| !before.contains_key(*name));
         for name in before.keys().chain(added) {
-            if before.get(name) == lists.get(name) {
-                continue;
-            }
-            let members = before.get(name).into_iter().chain(lists.get(name));
-            self.members_changed(now, members.flatten());
-            let aor = self.name_of(name);
-            let Some(resource) = self.resources.get_mut(&*aor) else { continue };
-            resource.members.clear();
-            for index in resource.watchers.clone() {
-                match (before.contains_key(name), lists.contains_key(name)) {
-                    (true, true) => self.begin_list_again(now, index),
-                    (true, false) => self.revoke(now, index, EndReason::NoResource),
-                    // The phone has not said that it understands lists.
-                    (false, _) => self.revoke(now, index, EndReason::Deactivated),
-                }
+            self.list_changed(now, name, before.get(name));
+        }
+    }
+
+    /// Applies the present members of one list to its subscriptions.
+    pub(super) fn list_changed(
+        &mut self,
+        now: Instant,
+        name: &str,
+        before: Option<&Vec<Box<str>>>,
+    ) {
+        if before == self.members_of(name) {
+            return;
+        }
+        let members = self.members_of(name).cloned();
+        self.members_changed(now, before.into_iter().chain(&members).flatten());
+        let aor = self.name_of(name);
+        let Some(resource) = self.resources.get_mut(&*aor) else { return };
+        resource.members.clear();
+        for index in resource.watchers.clone() {
+            match (before.is_some(), members.is_some()) {
+                (true, true) => self.begin_list_again(now, index),
+                (true, false) => self.revoke(now, index, EndReason::NoResource),
+                // The phone has not said that it understands lists.
+                (false, _) => self.revoke(now, index, EndReason::Deactivated),
             }
         }
     }

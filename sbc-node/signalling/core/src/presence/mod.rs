@@ -44,6 +44,7 @@ mod mwi;
 mod notifier;
 mod package;
 mod packed_dialog;
+mod personal_lists;
 mod pidf;
 mod policy;
 mod publication;
@@ -78,6 +79,7 @@ pub use list::Member;
 pub use mwi::Mwi;
 pub use notifier::{Notify, WatcherKey};
 pub use package::{Audience, Package};
+pub use personal_lists::PersonalLists;
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
 pub use reginfo::ContactEnd;
@@ -271,6 +273,7 @@ pub struct Presence {
     due: VecDeque<Due>,
     /// Bytes of the stored messages.
     kept_bytes: usize,
+    personal_lists: Lists,
     stats: Stats,
 }
 
@@ -305,6 +308,7 @@ impl Presence {
             expiries: BTreeSet::new(),
             due: VecDeque::new(),
             kept_bytes: 0,
+            personal_lists: Lists::new(),
             stats: Stats::default(),
             policy,
         }

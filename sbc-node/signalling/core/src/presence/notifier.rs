@@ -147,7 +147,7 @@ impl Presence {
     fn compose(&self, now: Instant, watcher: &Watcher) -> Option<Composed> {
         let resource = self.resources.get(&*watcher.aor)?;
         let notified = watcher.known_state();
-        if resource.is_list() {
+        if resource.is_list() || self.personal_list(&watcher.aor).is_some() {
             return resource.list(self, watcher, notified);
         }
         let view = View::of_subscription(&watcher.aor, watcher.dialog.local(), &self.outside);

@@ -37,10 +37,10 @@ impl Presence {
         dialog: Dialog,
         salt: u64,
     ) -> PresenceReply {
-        if self.is_sender_revoked(ask) {
+        if self.is_sender_revoked(ask) || self.is_list_of_another(&ask.aor, ask.sender.as_deref()) {
             return PresenceReply::new(403, "");
         }
-        let is_list = self.policy.lists.contains_key(&ask.aor);
+        let is_list = self.members_of(&ask.aor).is_some();
         let package = Package::of(&ask.message).filter(|p| !is_list || p.properties().is_for_lists);
         let Some(package) = package else { return bad_event() };
         let seconds = match expires(&self.policy, &ask.message) {

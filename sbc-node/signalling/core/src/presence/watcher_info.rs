@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::delivery::DATAGRAM_ELEMENTS_MAX;
 use super::list::{DATAGRAM_DOCUMENTS_MAX, STREAM_DOCUMENTS_MAX};
 use super::resource::{Composed, Resource, Subject, fingerprint};
 use super::rules::{Handling, Identity};
 use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 
 pub(super) const TYPE: &str = "application/watcherinfo+xml";
-
-/// The bytes of watchers that leave room in a datagram for the headers and the rest of the document.
-const DATAGRAM_ELEMENTS_MAX: usize = 400;
 
 /// Writes the watchers, with one element for all subscriptions of a watcher.
 pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
@@ -159,7 +157,7 @@ impl Presence {
     fn watchers_by_lists(&self, aor: &str) -> Vec<&Identity> {
         let user = self.rulebook.main_address(aor);
         let has_user = |list: &str| {
-            let mut members = self.policy.lists.get(list).into_iter().flatten();
+            let mut members = self.members_of(list).into_iter().flatten();
             members.any(|member| self.rulebook.main_address(member) == user)
         };
         let lists = self.list_watchers.iter().filter(|(list, _)| has_user(list));
@@ -185,7 +183,7 @@ impl Presence {
     }
 
     fn is_reported_list(&self, aor: &str) -> bool {
-        (self.policy.without_rules.is_some() && self.policy.lists.contains_key(aor))
+        (self.policy.without_rules.is_some() && self.members_of(aor).is_some())
             || self.list_watchers.contains_key(aor)
     }
 
@@ -211,8 +209,8 @@ impl Presence {
         } else {
             self.list_watchers.insert(list.into(), watchers);
         }
-        let lists = self.policy.lists.clone();
-        self.members_changed(now, lists.get(list).into_iter().flatten());
+        let members = self.members_of(list).cloned();
+        self.members_changed(now, members.iter().flatten());
     }
 
     /// Notifies users whose watchers by a list may have changed.

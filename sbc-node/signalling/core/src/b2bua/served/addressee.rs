@@ -80,7 +80,7 @@ fn named_by_route(cx: &Cx<'_>, request: &Message, plan: &Plan) -> Option<String>
 
 /// Whether an address is a user, a resource list, or the key of an agent that the request watches.
 fn is_known(cx: &Cx<'_>, request: &Message, aor: &str) -> bool {
-    let is_list = cx.users.presence.as_ref().is_some_and(|it| it.policy().lists.contains_key(aor));
+    let is_list = cx.users.presence.as_ref().is_some_and(|it| it.members_of(aor).is_some());
     let watches = request.method() == Some(&Method::Subscribe);
     is_user(cx, aor) || is_list || (watches && super::agents::is_key_lit(cx, aor).is_some())
 }

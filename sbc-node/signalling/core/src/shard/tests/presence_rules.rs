@@ -9,7 +9,7 @@ use super::presence_limits::replicate;
 use super::world::*;
 use crate::contract::Input;
 use crate::presence::rules::{Condition, Handling, Many, Names, Permissions, Rule, Rules};
-use crate::presence::{Policy, PresenceUpdate, RuleChanges};
+use crate::presence::{PersonalLists, Policy, PresenceUpdate, RuleChanges};
 use crate::registrar::{User, Users};
 use crate::sip::{HeaderName, Message};
 
@@ -35,12 +35,12 @@ fn give(w: &mut World, changes: RuleChanges) {
 }
 
 fn has_read_all(w: &mut World) {
-    give(w, RuleChanges { users: Vec::new(), are_all: true });
+    give(w, RuleChanges { are_all: true, ..RuleChanges::default() });
 }
 
 fn bob_decides(w: &mut World, rules: Vec<Rule>) {
     let users = vec![("bob@example.com".into(), Some(Arc::new(Rules(rules))))];
-    give(w, RuleChanges { users, are_all: false });
+    give(w, RuleChanges { users, ..RuleChanges::default() });
 }
 
 /// Bob is online and has these rules.
@@ -319,4 +319,28 @@ fn a_pending_watcher_shows_at_other_nodes_and_stays_pending_when_its_node_dies()
     assert_eq!(next(&mut second, Who::C), without_body("pending"));
     bob_decides(&mut second, carol(Handling::Allow));
     assert_eq!(next(&mut second, Who::C).0, "active");
+}
+
+#[test]
+fn rfc4826_only_its_user_watches_a_personal_list_and_the_members_rules_apply() {
+    const LIST: &str = "Event: presence\nSupported: eventlist\n";
+    let carol_lists = |w: &mut World, members: Option<&[&str]>| {
+        let members_of = |_: &str| Some(members?.iter().map(|it| Box::from(*it)).collect());
+        let lists = vec![PersonalLists::of("carol@example.com", members_of)];
+        give(w, RuleChanges { lists, ..RuleChanges::default() });
+    };
+    let mut w = begin(carol(Handling::Allow));
+    carol_lists(&mut w, Some(&[]));
+    says(&mut w, Who::B, "SUBSCRIBE", "carol+presence", LIST);
+    w.expect(Who::B, "403");
+    subscribes(&mut w, Who::C, "carol+presence", LIST);
+    let (_, body) = next(&mut w, Who::C);
+    assert!(body.contains("fullState=\"true\"") && !body.contains("<resource"), "{body}");
+
+    carol_lists(&mut w, Some(&["bob@example.com"]));
+    has(&next(&mut w, Who::C).1, &["sip:bob@example.com", "<basic>open</basic>"]);
+    bob_decides(&mut w, carol(Handling::Block));
+    has(&next(&mut w, Who::C).1, &["reason=\"rejected\""]);
+    carol_lists(&mut w, None);
+    assert!(next(&mut w, Who::C).0.starts_with("terminated"));
 }
