@@ -1,11 +1,12 @@
 //! The contacts of a user as a document: the `reg` event, `application/reginfo+xml` (RFC 3680).
 //!
 //! The registrar of the same shard has the bindings. A copy is kept here only while somebody watches them,
-//! and is not replicated. Every document has the full state.
+//! and is not replicated. Every document has the full state, unless that is too large for a phone behind NAT.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::delivery::DATAGRAM_ELEMENTS_MAX;
 use super::resource::{Composed, Subject, fingerprint};
 use super::watchers::Watcher;
 use super::{Package, Presence, xml};
@@ -128,7 +129,7 @@ fn is_news(presence: &Presence, watcher: &Watcher, ended: &Ended) -> bool {
 }
 
 pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
-    let Subject { view, version, watcher, now, .. } = subject;
+    let Subject { version, watcher, now, .. } = subject;
     let contacts = watcher.and_then(|watcher| presence.contacts.get(&watcher.aor));
     let active = contacts.map_or(&[][..], |it| &it.active);
     let mut ended: Vec<&Ended> = contacts.iter().flat_map(|it| &it.ended).collect();
@@ -142,44 +143,114 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
         (true, false) => "init",
         (true, true) => "terminated",
     };
+    // Ended ones come first: a contact with a new push token has the URI of its former self.
+    let ended = ended.into_iter().map(|it| Entry::of_ended(it, is_server));
+    let active = active.iter().map(|it| Entry::of_active(it, *now, is_server));
+    let entries: Vec<Entry> = ended.chain(active).collect();
+    let elements: String = entries.iter().map(|entry| &*entry.element).collect();
+    if let Some(watcher) = watcher
+        && watcher.way.is_datagram_only()
+        && elements.len() > DATAGRAM_ELEMENTS_MAX
+    {
+        return next_part(subject, watcher, state, entries);
+    }
+    let conveyed = entries.iter().filter_map(Entry::part).collect();
+    Composed::new(TYPE, write(subject, "full", state, &elements), conveyed)
+}
+
+/// As many changes as fit into a datagram. The first document is full, and partial ones add the rest (RFC 3680 §5.2).
+fn next_part(
+    subject: &Subject<'_>,
+    watcher: &Watcher,
+    state: &str,
+    mut entries: Vec<Entry>,
+) -> Composed {
+    // Only a full document can withdraw a contact whose end has been forgotten.
+    let is_listed = |id: &Arc<str>| entries.iter().any(|entry| entry.id == *id);
+    let known = subject.notified().filter(|known| known.iter().all(|(id, _)| is_listed(id)));
+    if known.is_none() && entries.iter().any(|entry| entry.print.is_some()) {
+        entries.retain(|entry| entry.print.is_some());
+        // A phone that misses its own contact in a full document may register again.
+        let own = id_of(contact_key(&watcher.dialog.unpack().target));
+        entries.sort_by_key(|entry| entry.id != own);
+    }
+    let mut conveyed = known.map(|known| known.to_vec()).unwrap_or_default();
+    let mut elements = String::new();
+    let mut has_more = false;
+    for entry in &entries {
+        if entry.part().is_some_and(|part| conveyed.contains(&part)) {
+            continue;
+        }
+        if !elements.is_empty() && elements.len() + entry.element.len() > DATAGRAM_ELEMENTS_MAX {
+            has_more = true;
+            break;
+        }
+        elements.push_str(&entry.element);
+        conveyed.retain(|(id, _)| *id != entry.id);
+        conveyed.extend(entry.part());
+    }
+    let body = write(subject, if known.is_some() { "partial" } else { "full" }, state, &elements);
+    Composed { has_more, ..Composed::new(TYPE, body, conveyed.into()) }
+}
+
+fn write(subject: &Subject<'_>, extent: &str, state: &str, elements: &str) -> String {
+    let entity = &subject.view.entity;
     let mut out = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     out.push_str("<reginfo xmlns=\"urn:ietf:params:xml:ns:reginfo\"");
-    xml::attribute(&mut out, "version", &version.to_string());
-    xml::attribute(&mut out, "state", "full");
+    xml::attribute(&mut out, "version", &subject.version.to_string());
+    xml::attribute(&mut out, "state", extent);
     out.push_str(">\n<registration");
-    xml::attribute(&mut out, "aor", &view.entity);
-    xml::attribute(&mut out, "id", &id_of(contact_key(&view.entity)));
+    xml::attribute(&mut out, "aor", entity);
+    xml::attribute(&mut out, "id", &id_of(contact_key(entity)));
     xml::attribute(&mut out, "state", state);
     out.push_str(">\n");
-    // Ended ones come first: a contact with a new push token has the URI of its former self.
-    for Ended { key, uri, cause, .. } in ended {
+    out.push_str(elements);
+    out.push_str("</registration>\n</reginfo>\n");
+    out
+}
+
+/// One contact in a document.
+struct Entry {
+    id: Arc<str>,
+    /// The fingerprint of its state; `None` if it has ended.
+    print: Option<u64>,
+    element: String,
+}
+
+impl Entry {
+    fn of_ended(Ended { key, uri, cause, .. }: &Ended, is_server: bool) -> Entry {
         // Kamailio skips a contact without `expires`.
         let attributes =
             [("state", "terminated"), ("event", cause.event(is_server)), ("expires", "0")];
-        push_contact(&mut out, *key, uri, &attributes);
+        Entry::new(*key, uri, None, &attributes)
     }
-    for Active { key, uri, q, until, is_refreshed, .. } in active {
-        let event = if *is_refreshed { "refreshed" } else { "registered" };
-        let expires = until.saturating_duration_since(*now).as_secs().max(1).to_string();
-        let q = format!("{}.{:03}", q / 1_000, q % 1_000);
-        let attributes = [("state", "active"), ("event", event), ("expires", &expires), ("q", &q)];
-        push_contact(&mut out, *key, uri, &attributes);
-    }
-    out.push_str("</registration>\n</reginfo>\n");
-    // A phone refreshes its contact itself. A server drops one at the expiry that it knows.
-    let print = |it: &Active| fingerprint((it.q, is_server.then_some(it.renewals)));
-    Composed::new(TYPE, out, active.iter().map(|it| (id_of(it.key), print(it))).collect())
-}
 
-fn push_contact(out: &mut String, key: u64, uri: &str, attributes: &[(&str, &str)]) {
-    out.push_str("<contact");
-    xml::attribute(out, "id", &id_of(key));
-    for (name, value) in attributes {
-        xml::attribute(out, name, value);
+    fn of_active(contact: &Active, now: Instant, is_server: bool) -> Entry {
+        let event = if contact.is_refreshed { "refreshed" } else { "registered" };
+        let expires = contact.until.saturating_duration_since(now).as_secs().max(1).to_string();
+        let q = format!("{}.{:03}", contact.q / 1_000, contact.q % 1_000);
+        let attributes = [("state", "active"), ("event", event), ("expires", &expires), ("q", &q)];
+        // A phone refreshes its contact itself. A server drops one at the expiry that it knows.
+        let print = fingerprint((contact.q, is_server.then_some(contact.renewals)));
+        Entry::new(contact.key, &contact.uri, Some(print), &attributes)
     }
-    out.push('>');
-    xml::element(out, "uri", uri);
-    out.push_str("</contact>\n");
+
+    fn new(key: u64, uri: &str, print: Option<u64>, attributes: &[(&str, &str)]) -> Entry {
+        let id = id_of(key);
+        let mut element = String::from("<contact");
+        xml::attribute(&mut element, "id", &id);
+        for (name, value) in attributes {
+            xml::attribute(&mut element, name, value);
+        }
+        element.push('>');
+        xml::element(&mut element, "uri", uri);
+        element.push_str("</contact>\n");
+        Entry { id, print, element }
+    }
+
+    fn part(&self) -> Option<(Arc<str>, u64)> {
+        Some((self.id.clone(), self.print?))
+    }
 }
 
 impl Presence {

@@ -141,18 +141,16 @@ fn a_notify_that_is_lost_in_fragments_does_not_stop_later_ones() {
     let mut w = office(Policy::default()).begin();
     says_behind_nat(&mut w, (Who::B, "bob"), "SUBSCRIBE", "Event: reg\n");
     notified(&mut w, Who::B);
-    let contact = format!("<sip:{}@{}>", "x".repeat(250), Who::C.addr());
-    let contacts =
-        (0..3).map(|n| format!("Contact: {}\n", contact.replacen('x', &n.to_string(), 1)));
-    let contacts: String = contacts.collect();
-    says_behind_nat(&mut w, (Who::C, "bob"), "REGISTER", &contacts);
+    // One contact cannot be divided, and XML needs five bytes for each of these characters.
+    let contact = format!("Contact: <sip:{}@{}>", "&".repeat(250), Who::B.addr());
+    super::users::register(&mut w, Who::B, 1, &format!("{contact}\n"));
+    w.expect(Who::B, "200");
     w.ms(7_000);
     let lost = w.all(Who::B);
     assert!(!lost.is_empty() && lost.iter().all(|it| it.as_bytes().len() > 1_300));
-    w.forget(Who::C);
-    says_behind_nat(&mut w, (Who::C, "bob"), "REGISTER", &format!("Expires: 0\n{contacts}"));
+    super::users::register(&mut w, Who::B, 2, &format!("{contact};expires=0\n"));
     w.ms(1_100);
-    let next = w.all(Who::B).remove(0);
+    let next = w.all(Who::B).into_iter().find(Message::is_request).unwrap();
     has(&String::from_utf8_lossy(next.body()), &["state=\"terminated\""]);
     assert_eq!(w.core.presence_stats().subscriptions_lost, 0);
 }
@@ -258,4 +256,29 @@ fn a_document_in_parts_is_given_up_if_the_phone_always_refuses_one_part() {
             assert_eq!(refusals, 6, "{status} for {refused}");
         }
     }
+}
+
+#[test]
+fn the_contacts_of_a_user_reach_a_phone_behind_nat_in_datagrams() {
+    let mut w = office(Policy::default()).begin();
+    let registers = |w: &mut World, seq: u32, line: u32, expires: u32| {
+        let contact = format!("Contact: <sip:bob@192.0.2.1;line={line}>;expires={expires}\n");
+        super::users::register(w, Who::B, seq, &contact);
+        w.expect(Who::B, "200");
+    };
+    (1..=5).for_each(|line| registers(&mut w, line, line, 600));
+    says_behind_nat(&mut w, (Who::B, "bob"), "SUBSCRIBE", "Event: reg\n");
+    let mut all = String::new();
+    for state in ["full", "partial", "partial"] {
+        let (notify, body) = notified(&mut w, Who::B);
+        assert!(notify.as_bytes().len() <= 1_300, "{body}");
+        has(&body, &[&format!("state=\"{state}\"")]);
+        all += &body;
+    }
+    assert!((1..=5).all(|line| all.matches(&format!("line={line}<")).count() == 1), "{all}");
+    registers(&mut w, 6, 3, 0);
+    let (_, body) = notified(&mut w, Who::B);
+    has(&body, &["state=\"partial\"", "event=\"unregistered\"", "line=3<"]);
+    w.ms(10_000);
+    w.nothing(Who::B);
 }
