@@ -1,7 +1,7 @@
 //! The file in which a node without a cluster keeps the key of its proxy, so that dialogs outlast a restart.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
@@ -11,7 +11,7 @@ use sbc_files::replace::{Access, directory, replace_file};
 
 /// The keys of a node that starts without a cluster.
 pub(crate) fn standalone_keys(config: &Config) -> anyhow::Result<Keys> {
-    match config.proxy_key_file() {
+    match file_of(config) {
         Some(path) => keys_at(&path),
         None => Ok(Keys::drawn()),
     }
@@ -19,10 +19,23 @@ pub(crate) fn standalone_keys(config: &Config) -> anyhow::Result<Keys> {
 
 /// Stores the key in force when a reload brings the first proxy interface. Blocks.
 pub(crate) fn keep(old: &Config, new: &Config, keys: &Keys) -> anyhow::Result<()> {
-    match new.proxy_key_file() {
+    match file_of(new) {
         Some(path) if !old.has_proxy() => keep_at(&path, &keys.proxy),
         Some(_) | None => Ok(()),
     }
+}
+
+fn file_of(config: &Config) -> Option<PathBuf> {
+    let path = config.proxy_key_file()?;
+    Some(if config.node.proxy_key_file.is_some() { path } else { avoid_tls_key(path) })
+}
+
+/// The default name, `proxy.key`, is also a natural one for the TLS key of a proxy. The node then uses another file,
+/// and stays with that one if the TLS key goes away.
+fn avoid_tls_key(default: PathBuf) -> PathBuf {
+    let other = default.with_file_name("proxy-tokens.key");
+    let is_pem = std::fs::read_to_string(&default).is_ok_and(|text| text.contains("-----BEGIN "));
+    if is_pem || other.exists() { other } else { default }
 }
 
 fn keys_at(path: &Path) -> anyhow::Result<Keys> {
@@ -75,6 +88,17 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_tls_key_with_the_default_name_is_left_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let default = folder.path().join("proxy.key");
+        assert_eq!(avoid_tls_key(default.clone()), default);
+        std::fs::write(&default, "-----BEGIN CERTIFICATE-----\n").unwrap();
+        let first = keys_at(&avoid_tls_key(default.clone())).unwrap();
+        std::fs::remove_file(&default).unwrap();
+        assert_eq!(keys_at(&avoid_tls_key(default)).unwrap().proxy, first.proxy);
+    }
 
     #[test]
     fn a_key_is_drawn_once_kept_private_and_never_replaced() {

@@ -423,7 +423,7 @@ pub struct NodeConfig {
     pub prompt_drain_time: Duration,
     pub configuration: Origin,
     /// See [`Config::proxy_key_file`].
-    proxy_key_file: Option<PathBuf>,
+    pub proxy_key_file: Option<PathBuf>,
 }
 
 /// `[transport]`: sockets of one shard.

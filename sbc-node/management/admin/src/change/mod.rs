@@ -22,6 +22,7 @@ use sbc_cluster::Versions;
 use sbc_config::portal::taken_sources;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::{ProblemDocument, VerdictState};
+use sbc_rehearsal::replay::UNFINISHED;
 use sbc_runtime::Context;
 use sbc_runtime::names;
 use sbc_runtime::numbers::{NextVersion, RowCommit};
@@ -270,7 +271,11 @@ impl Attempts<'_> {
             let missing = trial.config.missing_members().into_iter();
             change.notes.extend(missing.map(|warning| format!("warning: {}", warning.message)));
         }
-        if !self.options.accept_losses && !losses.is_empty() {
+        if !self.options.accept_losses && losses == [UNFINISHED] {
+            change.refusal = format!(
+                "{UNFINISHED}: repeat the command (--accept-losses goes on without the replay)"
+            );
+        } else if !self.options.accept_losses && !losses.is_empty() {
             let losses = losses.join("; ");
             change.refusal =
                 format!("calls would be lost (--accept-losses permits that): {losses}");
