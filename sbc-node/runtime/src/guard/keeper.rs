@@ -192,9 +192,17 @@ impl KeeperThread {
                 BanEvent::Added(ban) => {
                     // Order matters only for events of the same network, and this one is the
                     // latest.
-                    lifted.retain(|t| *t != target(&ban.net));
-                    bans.extend(entry(&ban));
+                    let net = target(&ban.net);
+                    if let Some(entry) = entry(&self.guard, &ban) {
+                        lifted.retain(|t| *t != net);
+                        bans.push(entry);
+                    }
                     self.added(&ban);
+                }
+                BanEvent::Partial(net) => {
+                    let gone = target(&net);
+                    bans.retain(|b: &kernel::Ban| b.target != gone);
+                    lifted.push(gone);
                 }
                 BanEvent::Removed { net, expired, shared } => {
                     let gone = target(&net);
@@ -208,7 +216,8 @@ impl KeeperThread {
                     );
                     bans.clear();
                     lifted.clear();
-                    let all = self.guard.bans(Instant::now()).iter().filter_map(entry).collect();
+                    let all = self.guard.bans(Instant::now());
+                    let all = all.iter().filter_map(|ban| entry(&self.guard, ban)).collect();
                     self.log_refusal(self.kernel.replace(all));
                 }
             }
@@ -288,11 +297,37 @@ fn target(net: &Cidr) -> BanTarget {
     BanTarget::prefix(net.addr(), net.prefix_len())
 }
 
-/// The kernel's form of a ban; `None` when it is over.
-fn entry(ban: &Ban) -> Option<kernel::Ban> {
+/// The kernel's form of a ban; `None` when it is over, or must let emergency calls pass.
+fn entry(guard: &Guard, ban: &Ban) -> Option<kernel::Ban> {
+    if guard.is_partial(Instant::now(), ban) {
+        return None;
+    }
     let lasts = match ban.until {
         None => ENDLESS,
         Some(until) => until.checked_duration_since(Instant::now())?,
     };
     (!lasts.is_zero()).then(|| kernel::Ban { target: target(&ban.net), lasts })
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_core::guard::GuardConfig;
+
+    use super::*;
+
+    #[test]
+    fn the_automatic_ban_of_an_office_stays_out_of_the_kernel() {
+        let now = Instant::now();
+        let guard = Guard::new(GuardConfig::default(), now);
+        guard.note_known_host(now, [192, 0, 2, 1].into());
+        for (net, reason, is_in_kernel) in [
+            ("192.0.2.1", BanReason::Flood, false),
+            ("192.0.2.1", BanReason::Manual, true),
+            ("192.0.2.2", BanReason::Flood, true),
+        ] {
+            let net = net.parse().unwrap();
+            let ban = Ban { net, reason, by: "test".into(), until: None, shared: true };
+            assert_eq!(entry(&guard, &ban).is_some(), is_in_kernel, "{ban:?}");
+        }
+    }
 }

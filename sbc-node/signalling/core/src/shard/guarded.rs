@@ -96,6 +96,14 @@ pub(super) fn judge(
     if (loaded.is_none() && guard.is_none()) || is_retransmission(env) {
         return Admission::Pass;
     }
+    let strangers_guard = guard.as_ref().filter(|_| trunk.is_none());
+    let under_ban = strangers_guard.and_then(|guard| {
+        let is_emergency = || work(cx, flow, false, message) == Work::Emergency;
+        guard.request_under_ban(cx.now, flow, message, is_emergency)
+    });
+    if let Some(Verdict::Drop(_)) = under_ban {
+        return Admission::Drop;
+    }
     if let Some(overload) = loaded
         && let Err(seconds) =
             overload.admit(work(cx, flow, named.is_some(), message), cx.ids().rng())
@@ -106,8 +114,8 @@ pub(super) fn judge(
     let emergency = guard.is_some() && work(cx, flow, named.is_some(), message) == Work::Emergency;
     let Some(guard) = guard else { return Admission::Pass };
     let open = source.as_ref().filter(|t| t.config.is_open_proxy()).map(|t| &**t.name());
-    match verdict_for(cx.now, &guard, flow, (named, open), Passes { in_dialog, emergency }, message)
-    {
+    let passes = Passes { in_dialog, emergency, is_under_ban: under_ban.is_some() };
+    match verdict_for(cx.now, &guard, flow, (named, open), passes, message) {
         Verdict::Pass => Admission::Pass,
         Verdict::Drop(_) => Admission::Drop,
         Verdict::Reject { status, retry_after_s, reason, rule } => {
@@ -147,11 +155,12 @@ fn work(cx: &Cx<'_>, flow: &Flow, trunk: bool, message: &Message) -> Work {
     }
 }
 
-/// The properties that exempt a request from scanner detection and rate limits.
+/// The properties that exempt a request from scanner detection, rate limits or pike.
 #[derive(Clone, Copy)]
 struct Passes {
     in_dialog: bool,
     emergency: bool,
+    is_under_ban: bool,
 }
 
 /// The user part of a name's URI; empty without one.
@@ -178,6 +187,7 @@ fn verdict_for(
         fingerprint: Fingerprint::default(),
         in_dialog: passes.in_dialog,
         emergency: passes.emergency,
+        is_under_ban: passes.is_under_ban,
     };
     if !guard.reads(&facts) {
         return guard.request(now, &facts);

@@ -17,6 +17,7 @@ use crate::b2bua::{
 use crate::contract::{
     Config, Destination, Event, Input, Locate, Output, Record, ResolveId, WallClock,
 };
+use crate::guard::{Guard, login_of};
 use crate::ids::ShardHint;
 use crate::net::{ConnId, Flow, Host, InterfaceId, Target};
 use crate::presence::Presence;
@@ -185,11 +186,13 @@ fn report_to_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &Registr
     match answer.status {
         200 => {
             guard.auth_succeeded(source);
-            guard.registered(cx.now, flow, cx.now + KNOWN_FOR);
+            note_login(guard, cx.now, flow, message);
         }
+        // A locked phone may still make emergency calls, and its retries must not get its office banned.
+        _ if answer.is_locked => note_login(guard, cx.now, flow, message),
         401 | 403 | 404 => {
             if answer.wrong_password {
-                guard.auth_failed(cx.now, source);
+                guard.wrong_password(cx.now, flow);
             }
             if !guard.is_trusted(source)
                 && let Some(user) = registrar.unknown(message)
@@ -198,6 +201,16 @@ fn report_to_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &Registr
             }
         }
         _ => {}
+    }
+}
+
+fn note_login(guard: &Guard, now: Instant, flow: &Flow, register: &Message) {
+    guard.registered(now, flow, now + KNOWN_FOR);
+    // Only a ban asks for the login, and a trusted source has none.
+    if !guard.is_trusted(flow.remote.ip())
+        && let Some(login) = login_of(register)
+    {
+        guard.logged_in(now, flow, login, now + KNOWN_FOR);
     }
 }
 
@@ -222,6 +235,12 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
             registrar.note_flow(cx.now, &state.aor, &held.record.flow());
         }
         registrar.note_ims_phones(cx.now, &state.aor);
+    }
+    // This node may get the emergency calls of these phones after a takeover.
+    if let Some(guard) = &cx.env.config.guard {
+        for held in &state.bindings {
+            guard.note_known_host(cx.now, held.record.flow().remote.ip());
+        }
     }
     served::contacts::adopted(cx, state);
     served::note_registration(cx, &state.aor);

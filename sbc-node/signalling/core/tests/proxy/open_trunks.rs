@@ -22,7 +22,7 @@ fn guarded(is_stateless: bool, change: impl FnOnce(&mut GuardConfig)) -> World {
 }
 
 fn is_banned(w: &World, flow: Flow) -> bool {
-    !w.core.accepts_data(w.now, &flow)
+    w.config.guard.as_ref().is_some_and(|guard| guard.find(w.now, flow.remote.ip()).is_some())
 }
 
 /// Sends 25 different requests, more than the guard tolerates, and lets the server answer each.
@@ -31,6 +31,9 @@ fn attempts(w: &mut World, flow: Flow, text: &Text, response: impl Fn(&Sent) -> 
     let first =
         usize::try_from(stats.stateful_requests + stats.stateless_requests).expect("a count");
     for n in first..first + 25 {
+        if is_banned(w, flow) {
+            return;
+        }
         let sent = w.send(flow, &text.numbered(n).replace("bob@", &format!("bob{n}@"))).0.remove(0);
         w.send(sent.flow, &response(&sent));
     }
@@ -48,7 +51,7 @@ fn scanners_and_floods_are_dropped_unless_they_come_from_a_listed_source() {
     w.send(PHONE, &scan(PHONE)).is("");
     assert!(is_banned(&w, PHONE));
     let w = guarded(false, |config| config.pike.density = 10);
-    let floods = |flow| (0..200).any(|_| is_banned(&w, flow));
+    let floods = |flow| (0..200).any(|_| !w.core.accepts_data(w.now, &flow));
     assert!(!floods(CARRIER) && floods(PHONE));
 }
 
@@ -287,4 +290,26 @@ fn only_100_of_their_unknown_cancels_and_acks_a_second_go_to_all_targets() {
     let large = text.cancel().with(&format!("Subject: {}", "x".repeat(1_300)));
     w.send(PHONE, &large).is("481>phone");
     w.send(PHONE, &text.cancel()).is("200>phone CANCEL>app1 CANCEL>app2 CANCEL>app3");
+}
+
+#[test]
+fn a_ban_lets_the_emergency_call_of_a_registered_phone_pass() {
+    for is_registered in [true, false] {
+        let mut w = guarded(false, |_| {});
+        if is_registered {
+            exchange(&mut w, &request_of_user("REGISTER", 0), 100, |sent| {
+                sent.response(200).with("Expires: 600")
+            });
+        }
+        let neighbour = udp([198, 51, 100, 7], 40_002);
+        let guess = Text::request("REGISTER", neighbour).with(CREDENTIALS);
+        attempts(&mut w, neighbour, &guess, challenge);
+        assert!(is_banned(&w, PHONE));
+        assert_eq!(w.core.accepts_data(w.now, &PHONE), is_registered);
+        if is_registered {
+            let call = request_of_user("INVITE", 0);
+            w.send(PHONE, &call.numbered(101)).is("");
+            w.send(PHONE, &call.numbered(102).to("urn:service:sos")).is("INVITE>app1");
+        }
+    }
 }

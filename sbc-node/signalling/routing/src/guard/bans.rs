@@ -61,6 +61,8 @@ pub enum BanEvent {
         expired: bool,
         shared: bool,
     },
+    /// The ban of this network has become partial, so the kernel must no longer enforce it.
+    Partial(Cidr),
     /// The queue of events overflowed. The reader has to start again from the whole list.
     Lost,
 }
@@ -152,6 +154,10 @@ impl Bans {
     /// As [`Bans::remove`], for a ban that the cluster has lifted.
     pub fn remove_shared(&mut self, net: &Cidr) -> bool {
         self.take(net, false, true)
+    }
+
+    pub(super) fn note_partial(&mut self, net: Cidr) {
+        self.event(BanEvent::Partial(net));
     }
 
     /// Lifts all bans and returns their number.

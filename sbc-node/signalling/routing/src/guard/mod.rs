@@ -16,6 +16,8 @@ mod counts;
 mod dictionary;
 mod explain;
 mod fraud;
+mod known_hosts;
+mod logins;
 mod nets;
 mod overload;
 mod pike;
@@ -169,6 +171,8 @@ pub struct RequestFacts<'a> {
     pub in_dialog: bool,
     /// An emergency call: exempt from rate limits, and on a registered flow from scanner patterns.
     pub emergency: bool,
+    /// It has passed a partial ban, whose allowances take the place of pike.
+    pub is_under_ban: bool,
 }
 
 /// Read for every packet and seldom changed.
@@ -311,9 +315,10 @@ impl Guard {
         let source = flow.remote.ip();
         let verdict = {
             let front = self.front();
-            if self.banned.load(Ordering::Relaxed) > 0
-                && let Some(ban) = front.bans.find(now, source)
-                && (ban.reason == BanReason::Manual || !known())
+            let has_bans = self.banned.load(Ordering::Relaxed) > 0;
+            let ban = if has_bans { front.bans.find(now, source) } else { None };
+            if let Some(ban) = ban
+                && (ban.reason == BanReason::Manual || !(known() || self.passes_ban(now, flow)))
             {
                 Verdict::Drop(Reason::Banned(ban.reason))
             } else {
@@ -329,7 +334,8 @@ impl Guard {
                     Some(Access::Drop) => Verdict::Drop(Reason::Access),
                     // `Reject` has to wait: a request must be parsed before it can be answered.
                     Some(Access::Allow | Access::Reject) | None => {
-                        if front.config.pike_mode != PikeMode::All || trusted || known() {
+                        let is_counted = front.config.pike_mode == PikeMode::All && ban.is_none();
+                        if !is_counted || trusted || known() {
                             return Verdict::Pass;
                         }
                         drop(front);
@@ -424,7 +430,9 @@ impl Guard {
                 Access::Allow => {}
             }
         }
-        let pike = front.config.pike_mode == PikeMode::Requests && facts.trunk.is_none();
+        let pike = front.config.pike_mode == PikeMode::Requests
+            && facts.trunk.is_none()
+            && !facts.is_under_ban;
         let scanners = front.config.scanners.clone();
         drop(front);
         if pike
@@ -460,50 +468,6 @@ impl Guard {
             Ok(()) => Verdict::Pass,
             Err(over) => limited(&over),
         }
-    }
-
-    /// Wrong credentials came from `source`.
-    pub fn auth_failed(&self, now: Instant, source: IpAddr) {
-        let counted = self.counted_addr(source);
-        if !self.is_trusted(source) && self.stripe(source).dictionary.auth_failed(now, counted) {
-            let by = self.dictionary_author(Guessed::Passwords);
-            self.ban_source(now, source, BanReason::Dictionary, &by);
-        }
-    }
-
-    /// Good credentials came from `source`.
-    pub fn auth_succeeded(&self, source: IpAddr) {
-        self.stripe(source).dictionary.auth_succeeded(self.counted_addr(source));
-    }
-
-    /// A request for a user that does not exist came from `source`.
-    pub fn unknown_user(&self, now: Instant, source: IpAddr, user: &str) {
-        let counted = self.counted_addr(source);
-        if !self.is_trusted(source)
-            && self.stripe(source).dictionary.unknown_user(now, counted, user)
-        {
-            let by = self.dictionary_author(Guessed::Users);
-            self.ban_source(now, source, BanReason::Dictionary, &by);
-        }
-    }
-
-    /// Records that a user registered over this flow. Until `until` the flow has an
-    /// allowance of its own.
-    pub fn registered(&self, now: Instant, flow: &Flow, until: Instant) {
-        self.stripe(flow.remote.ip()).users.add(now, flow, until);
-    }
-
-    /// A registrar behind the proxy has accepted the credentials of `user` over this flow, until `until`.
-    pub fn logged_in(&self, now: Instant, flow: &Flow, user: impl Hash, until: Instant) {
-        self.stripe(flow.remote.ip()).logins.add(now, self.login(flow, user), until);
-    }
-
-    pub fn is_logged_in(&self, now: Instant, flow: &Flow, user: impl Hash) -> bool {
-        self.stripe(flow.remote.ip()).logins.has(now, self.login(flow, user))
-    }
-
-    fn login(&self, flow: &Flow, user: impl Hash) -> u64 {
-        self.hasher.hash_one((flow.remote, flow.transport, user))
     }
 
     /// Counts a new call of `user` (a trunk's name or an address of record) to `number`, and

@@ -39,7 +39,7 @@ impl PendingChallenges {
     }
 }
 
-fn credential_lines(request: &Message) -> impl Iterator<Item = &str> {
+pub(super) fn credential_lines(request: &Message) -> impl Iterator<Item = &str> {
     let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
     names.into_iter().flat_map(|name| request.lines(name))
 }

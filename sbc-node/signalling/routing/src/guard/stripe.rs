@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 
+use super::known_hosts::KnownHosts;
 use super::{Dictionary, DictionaryConfig, GuardConfig, Pike, PikeConfig};
 use crate::net::{Flow, Transport};
 
@@ -15,6 +16,7 @@ pub(super) struct Stripe {
     pub(super) dictionary: Dictionary,
     pub(super) users: UserFlows,
     pub(super) logins: Logins,
+    pub(super) hosts: KnownHosts,
     /// The configuration before its bounds were divided among the stripes.
     configured: (PikeConfig, DictionaryConfig),
 }
@@ -26,7 +28,12 @@ impl Stripe {
             pike: Pike::new(pike(config, count), now),
             dictionary: Dictionary::new(dictionary(config, count)),
             users: UserFlows::new(config.user_allowance, MAX_FLOWS.div_ceil(count)),
-            logins: Logins { max: MAX_FLOWS.div_ceil(count), until: HashMap::new() },
+            logins: Logins {
+                max: MAX_FLOWS.div_ceil(count),
+                until: HashMap::new(),
+                sweep: Sweep::default(),
+            },
+            hosts: KnownHosts::new(MAX_FLOWS.div_ceil(count)),
             configured: (config.pike, config.dictionary),
         }
     }
@@ -60,37 +67,89 @@ const BURST: u32 = 5;
 /// The flow of a registered user: its address and transport.
 type Key = (SocketAddr, Transport);
 
+/// Takes a token from a bucket that is full again at `full_at`; false if it is empty.
+pub(super) fn take_token(full_at: &mut Instant, now: Instant, cost: Duration, burst: u32) -> bool {
+    let next = (*full_at).max(now) + cost;
+    let fits = next - now <= cost * burst;
+    if fits {
+        *full_at = next;
+    }
+    fits
+}
+
+/// Limits the searches of a full table for expired entries to one a second.
+#[derive(Debug, Default)]
+pub(super) struct Sweep(Option<Instant>);
+
+impl Sweep {
+    pub(super) fn is_due(&mut self, now: Instant) -> bool {
+        let is_due = self.0.is_none_or(|last| now >= last + Duration::from_secs(1));
+        if is_due {
+            self.0 = Some(now);
+        }
+        is_due
+    }
+}
+
+#[derive(Debug)]
+struct UserFlow {
+    until: Instant,
+    /// The time at which its bucket is full again.
+    full_at: Instant,
+    /// It has sent a wrong password since its last registration.
+    has_failed: bool,
+}
+
 /// Flows over which a user registered, each with a token bucket. Messages within it are not counted
 /// by pike; those beyond it are. If the table is full, new flows get no allowance.
 #[derive(Debug)]
 pub(super) struct UserFlows {
     per_second: u16,
     max: usize,
-    /// By flow: when the allowance ends, and when the bucket is full again.
-    flows: HashMap<Key, (Instant, Instant)>,
+    flows: HashMap<Key, UserFlow>,
+    sweep: Sweep,
 }
 
 impl UserFlows {
     fn new(per_second: u16, max: usize) -> UserFlows {
-        UserFlows { per_second, max, flows: HashMap::new() }
+        UserFlows { per_second, max, flows: HashMap::new(), sweep: Sweep::default() }
     }
 
     pub(super) fn add(&mut self, now: Instant, flow: &Flow, until: Instant) {
         let key = (flow.remote, flow.transport);
-        if let Some((end, _)) = self.flows.get_mut(&key) {
-            *end = until;
+        if let Some(known) = self.flows.get_mut(&key) {
+            known.until = until;
+            known.has_failed = false;
             return;
         }
-        if self.flows.len() >= self.max {
-            self.flows.retain(|_, (end, _)| *end > now);
+        if self.flows.len() >= self.max && self.sweep.is_due(now) {
+            self.flows.retain(|_, known| known.until > now);
         }
         if self.flows.len() < self.max {
-            self.flows.insert(key, (until, now));
+            self.flows.insert(key, UserFlow { until, full_at: now, has_failed: false });
         }
     }
 
+    fn get(&self, now: Instant, flow: &Flow) -> Option<&UserFlow> {
+        self.flows.get(&(flow.remote, flow.transport)).filter(|known| known.until > now)
+    }
+
     pub(super) fn has(&self, now: Instant, flow: &Flow) -> bool {
-        self.flows.get(&(flow.remote, flow.transport)).is_some_and(|(until, _)| *until > now)
+        self.get(now, flow).is_some()
+    }
+
+    pub(super) fn has_allowance(&self, now: Instant, flow: &Flow) -> bool {
+        self.per_second > 0 && self.has(now, flow)
+    }
+
+    pub(super) fn has_without_failure(&self, now: Instant, flow: &Flow) -> bool {
+        self.get(now, flow).is_some_and(|known| !known.has_failed)
+    }
+
+    pub(super) fn note_failure(&mut self, flow: &Flow) {
+        if let Some(known) = self.flows.get_mut(&(flow.remote, flow.transport)) {
+            known.has_failed = true;
+        }
     }
 
     pub(super) fn passes(&mut self, now: Instant, flow: &Flow) -> bool {
@@ -98,32 +157,31 @@ impl UserFlows {
             return false;
         }
         let key = (flow.remote, flow.transport);
-        let Some((until, full_at)) = self.flows.get_mut(&key) else { return false };
-        if *until <= now {
+        let Some(known) = self.flows.get_mut(&key) else { return false };
+        if known.until <= now {
             self.flows.remove(&key);
             return false;
         }
-        let token = Duration::from_secs(1) / u32::from(self.per_second);
-        let next = (*full_at).max(now) + token;
-        let fits = next - now <= Duration::from_secs(1) * BURST;
-        if fits {
-            *full_at = next;
-        }
-        fits
+        let rate = u32::from(self.per_second);
+        take_token(&mut known.full_at, now, Duration::from_secs(1) / rate, rate * BURST)
     }
 }
 
-/// The users that a registrar behind the proxy has accepted, each by a hash with its flow. If the table is
+/// The users that a registrar has accepted, each by a hash with its flow. If the table is
 /// full, new ones are not noted.
 #[derive(Debug)]
 pub(super) struct Logins {
     max: usize,
     until: HashMap<u64, Instant>,
+    sweep: Sweep,
 }
 
 impl Logins {
     pub(super) fn add(&mut self, now: Instant, login: u64, until: Instant) {
-        if self.until.remove(&login).is_none() && self.until.len() >= self.max {
+        if self.until.remove(&login).is_none()
+            && self.until.len() >= self.max
+            && self.sweep.is_due(now)
+        {
             self.until.retain(|_, end| *end > now);
         }
         if self.until.len() < self.max {

@@ -24,6 +24,7 @@ fn facts<'a>(flow: &'a Flow, method: &'a str, agent: &'a str) -> RequestFacts<'a
         fingerprint: Fingerprint { user_agent: agent.as_bytes(), ..Fingerprint::default() },
         in_dialog: false,
         emergency: false,
+        is_under_ban: false,
     }
 }
 

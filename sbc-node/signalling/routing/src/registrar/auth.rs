@@ -643,15 +643,16 @@ impl Guard {
         }
         let mut stale = false;
         let mut wrong_password = false;
+        let mut is_locked = false;
         for value in message.values(header) {
             let realm = self.realm_of(value);
             let presented = presented(value, message, flow);
-            let mut proven = self.verify(&realm, &presented, remote, at, &repeat, passes_lock);
-            if !passes_lock {
-                proven = proven.and_then(|it| self.users.admit(it).ok_or(Denied::WrongPassword));
-            }
-            match proven {
-                Ok(access) => return Ok(access),
+            match self.verify(&realm, &presented, remote, at, &repeat) {
+                Ok(access) if passes_lock => return Ok(access),
+                Ok(access) => match self.users.admit(access) {
+                    Some(access) => return Ok(access),
+                    None => is_locked = true,
+                },
                 // Credentials for another realm or of an unknown scheme count as absent.
                 Err(Denied::WrongRealm | Denied::Malformed(HeaderFault::NotDigest)) => continue,
                 Err(Denied::Malformed(_) | Denied::WrongUri) => {
@@ -662,19 +663,22 @@ impl Guard {
                 Err(Denied::WrongAlgorithm | Denied::WrongPassword) => wrong_password = true,
             }
         }
+        // Right credentials must not hide a guess in a second header.
+        is_locked &= !wrong_password;
+        wrong_password |= is_locked;
         let source = Some(flow.remote.ip());
-        let Some(Realm { server, .. }) = self.realm_for(message, flow, at.now) else {
-            return Err(RegistrarReply {
-                wrong_password,
-                ..RegistrarReply::new(403, "Name Your Domain")
-            });
+        let stale = stale && !wrong_password;
+        let reply = match self.realm_for(message, flow, at.now) {
+            Some(realm) => {
+                challenge(header, realm.server.challenge(at.now_s, at.salt, source, stale))
+            }
+            None => RegistrarReply::new(403, "Name Your Domain"),
         };
-        let challenges = server.challenge(at.now_s, at.salt, source, stale && !wrong_password);
-        Err(RegistrarReply { wrong_password, ..challenge(header, challenges) })
+        Err(RegistrarReply { wrong_password, is_locked, ..reply })
     }
 
     /// Checks one value of the credentials header, with the answers of the user directory if there
-    /// is one.
+    /// is one. A locked user passes, so the result must go through [`Users::admit`].
     fn verify(
         &self,
         realm: &Realm<'_>,
@@ -682,7 +686,6 @@ impl Guard {
         remote: Option<&Remote>,
         at: Moment,
         repeat: &impl Fn() -> bool,
-        passes_lock: bool,
     ) -> Result<Access, Denied> {
         if let Some(access) = self.verify_ephemeral(realm, presented, at, repeat) {
             return access;
@@ -703,7 +706,7 @@ impl Guard {
         let verified = realm.server.verify(presented, at.now_s, |name, algorithm| {
             let key = realm.key(name);
             if let Some(user) = self.users.get(&key) {
-                let withdrawn = user.withdrawn.as_deref().filter(|_| passes_lock);
+                let withdrawn = user.withdrawn.as_deref().filter(|_| user.is_locked());
                 return withdrawn.unwrap_or(user).ha1(algorithm).map(Cow::Borrowed);
             }
             match known(&key, "") {

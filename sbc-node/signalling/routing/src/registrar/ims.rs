@@ -1,12 +1,13 @@
 //! Phones of an IMS core: their public identities, and the choice of those that the SBC asserts
 //! (3GPP TS 24.229 §5.2.6.3.1).
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::aor::aor_of;
 use super::flows::device;
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
+use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, bare_user};
 
 /// Preferred identities of a request that are read. RFC 3325 §9.2 allows two.
 const PREFERRED_MAX: usize = 4;
@@ -59,6 +60,16 @@ impl ImsPhone {
     /// Whether a Contact has the user and host of the registered one. The port changes with the transport.
     pub fn has_contact(&self, uri: &str) -> bool {
         device(uri).is_some_and(|named| device(&self.contact) == Some(named))
+    }
+
+    /// Whether the phone has registered by UDP, with `source` as its own address. No NAT lets others share that
+    /// address then.
+    pub fn is_by_udp_at(&self, source: IpAddr) -> bool {
+        UriRef::parse(&self.contact).is_ok_and(|uri| {
+            uri.scheme() == Scheme::Sip
+                && uri.ip() == Some(source)
+                && uri.params().get("transport").is_none_or(|it| it.eq_ignore_ascii_case("udp"))
+        })
     }
 
     fn may_be_from(&self, uri: UriRef<'_>) -> bool {

@@ -12,6 +12,7 @@ impl Registrar {
         match answer.status {
             // Too short an expiry: the phone asks for a longer one.
             ..300 | 423 => None,
+            401 | 407 if answer.is_locked => Some("the user is locked".to_owned()),
             401 | 407 if answer.wrong_password => Some(self.wrong_credentials(message)),
             401 | 407 => self.other_realm(message),
             403 | 404 => Some(self.wrong_address(message)),

@@ -32,6 +32,8 @@ pub struct RegistrarReply {
     pub headers: Vec<(HeaderName, String)>,
     /// The request had wrong credentials: a typing error, or somebody guesses passwords.
     pub wrong_password: bool,
+    /// The credentials were refused only because their user is locked, so they are no guess.
+    pub is_locked: bool,
     /// A retransmission will be recognised by the binding that the request left, and gets the same
     /// answer. The request needs no server transaction (RFC 3261 §8.2.7).
     pub repeatable: bool,
@@ -46,6 +48,7 @@ impl RegistrarReply {
             reason,
             headers: Vec::new(),
             wrong_password: false,
+            is_locked: false,
             repeatable: false,
             arrival: None,
         }

@@ -629,6 +629,9 @@ fn known(cx: &mut Cx<'_>, flow: &Flow, request: &Message, aor: &str, seconds: u3
     if let Some(guard) = &cx.env.config.guard {
         guard.auth_succeeded(flow.remote.ip());
         guard.registered(cx.now, flow, until);
+        if let Some(login) = crate::guard::login_of(request) {
+            guard.logged_in(cx.now, flow, login, until);
+        }
     }
     if served::awaits_phones(cx) {
         served::phone_registered(cx, aor);

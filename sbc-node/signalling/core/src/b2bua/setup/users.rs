@@ -89,6 +89,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
     ) {
         Ok(access) => {
             refused::challenge_answered(cx, &incoming.flow, message);
+            // Some phones call without a registration.
+            if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| access != Access::Anyone) {
+                guard.note_known_host(cx.now, incoming.flow.remote.ip());
+            }
             let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
             let user = users.and_then(|u| identity::proven(u, &access, message));
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
@@ -108,7 +112,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
                 return Err(answer.into());
             };
             let source = incoming.flow.remote.ip();
-            guard.auth_failed(cx.now, source);
+            if answer.is_locked {
+                return Err(answer.into());
+            }
+            guard.wrong_password(cx.now, &incoming.flow);
             let about = Grounds::of_note(guard.wrong_passwords(source).unwrap_or_default());
             Err(Refuse { about, ..answer.into() })
         }
@@ -146,7 +153,16 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
     // OPTIONS is always accepted: it costs little and reveals nothing.
     let harmless = incoming.message.method() == Some(&Method::Options);
     if !registrar.policy().upstream.is_empty() {
-        let phones = flows.ims_phones(&incoming.flow, cx.now);
+        let mut phones = flows.ims_phones(&incoming.flow, cx.now);
+        // A phone that has registered by UDP sends a large request by TCP (RFC 3261 §18.1.1).
+        if phones.is_empty() && incoming.flow.transport.plain() == Transport::Tcp {
+            let contact = wire::contact(incoming.message).map(|contact| contact.uri_str);
+            phones = flows.ims_phones_at_host(&incoming.flow, cx.now);
+            phones.retain(|phone| {
+                phone.is_by_udp_at(incoming.flow.remote.ip())
+                    && contact.is_some_and(|contact| phone.has_contact(contact))
+            });
+        }
         if !phones.is_empty()
             && let Some(caller) =
                 ImsCaller::of(&phones, incoming.message, identity::is_nameless(incoming.message))

@@ -99,21 +99,18 @@ impl WebLogin<'_> {
         }
         let proven = match self.presented.authorization {
             "" => Err(Denied::WrongRealm),
-            _ => guard.verify(
-                &realm,
-                &self.presented,
-                remote.as_ref(),
-                self.moment(),
-                &|| false,
-                false,
-            ),
+            _ => guard.verify(&realm, &self.presented, remote.as_ref(), self.moment(), &|| false),
         };
-        let admitted: Result<Access, Denied> =
-            proven.and_then(|access| self.users.admit(access).ok_or(Denied::WrongPassword));
+        let admitted: Result<Option<Access>, Denied> =
+            proven.map(|access| self.users.admit(access));
         let aor = self.users.resolve(self.aor);
         let (stale, wrong_password) = match admitted {
-            Ok(access) if access.owns(self.users, aor) => return Ok(self.users.main_address(aor)),
-            Ok(_) => return Err(WebRefusal::Forbidden),
+            Ok(Some(access)) if access.owns(self.users, aor) => {
+                return Ok(self.users.main_address(aor));
+            }
+            Ok(Some(_)) => return Err(WebRefusal::Forbidden),
+            // The right password of a locked user is no guess.
+            Ok(None) => (false, false),
             Err(Denied::WrongRealm | Denied::Malformed(HeaderFault::NotDigest)) => (false, false),
             Err(Denied::Malformed(_) | Denied::WrongUri) => return Err(WebRefusal::Malformed),
             Err(Denied::Stale | Denied::ForeignNonce) => (true, false),

@@ -3,6 +3,7 @@
 //! Each cell is played with an ordinary call, which shows that the state is in force, with each spelling of an
 //! emergency call, and with a stranger. The front and the cells of a fleet are tested in `sbc-config`.
 
+mod bans;
 mod dial_tone;
 mod last_resorts;
 mod locked_phones;
@@ -69,6 +70,12 @@ states! {
     /// The cluster's log commits too slowly.
     LogBacklog,
     RateLimit,
+    /// Wrong passwords from the caller's address have led to a ban.
+    Banned,
+    /// The same, and the phone's NAT has given it another port.
+    BannedAtNewPort,
+    /// Another device behind the caller's NAT floods the SBC, so pike has banned their address.
+    Flooded,
     Fraud,
     /// The charging system does not answer.
     NoCredit,
@@ -103,8 +110,12 @@ fn stops_ordinary_call(mode: Mode, state: State) -> bool {
         LookupSilent => !is_proxy && sends_invite,
         ApplicationSilent => !is_proxy && mode != ScriptedTrunk,
         NoMajority => mode == Transfer,
+        Banned | BannedAtNewPort | Flooded => {
+            matches!(mode, Phone | DirectoryPhone | CachedPhone | ImsPhone)
+        }
         DirectoryDown => mode == DirectoryPhone,
-        NewPort | NewTransport => matches!(mode, CachedPhone | ImsPhone),
+        NewPort => matches!(mode, CachedPhone | ImsPhone),
+        NewTransport => mode == CachedPhone,
     }
 }
 

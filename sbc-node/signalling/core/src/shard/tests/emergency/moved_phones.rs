@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::super::hoster::{ANONYMOUS, last_status};
 use super::super::world::Who;
-use super::stage::Stage;
+use super::stage::{ORDINARY, Stage};
 use super::{Mode, State};
 use crate::contract::Input;
 use crate::registrar::SpeedDials;
@@ -85,5 +85,14 @@ fn no_speed_dial_turns_an_emergency_number_into_an_ordinary_call() {
         s.caller_calls("sip:0112@example.com");
         let invite = s.carriers_invite().unwrap();
         assert_eq!(invite.request_uri().unwrap().user(), Some("112"), "{mode:?}");
+    }
+}
+
+#[test]
+fn rfc3261_18_1_1_an_ordinary_ims_call_by_tcp_needs_a_phone_without_nat() {
+    for (contact, is_reached) in [(None, true), (Some("192.168.1.5:5060"), false)] {
+        let mut s = Stage::with_contact(Mode::ImsPhone, State::NewTransport, contact);
+        s.caller_calls(ORDINARY);
+        assert_eq!(s.is_carrier_reached(), is_reached, "{contact:?}");
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Stage {
     /// The flow of the known caller.
     pub(super) flow: Flow,
     mode: Mode,
+    /// The address in Contact, if it is not that of the flow.
+    contact: Option<&'static str>,
     is_directory_down: bool,
     /// The INVITE of the call that the phone transfers.
     call: Option<Message>,
@@ -47,12 +49,17 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) fn new(mode: Mode, state: State) -> Stage {
+        Stage::with_contact(mode, state, None)
+    }
+
+    pub(super) fn with_contact(mode: Mode, state: State, contact: Option<&'static str>) -> Stage {
         let mut stage = Stage {
             w: settings(mode).begin(),
             from: "<sip:bob@example.com>",
             headers: "",
             flow: Who::B.flow(),
             mode,
+            contact,
             is_directory_down: false,
             call: None,
         };
@@ -69,6 +76,10 @@ impl Stage {
     pub(super) fn is_carrier_reached(&self) -> bool {
         let is_redirected = |who| last_status(&self.w, who) == Some(302);
         self.carriers_invite().is_some() || is_redirected(Who::B) || is_redirected(Who::C)
+    }
+
+    pub(super) fn guard(&self) -> Arc<Guard> {
+        self.w.config.guard.clone().unwrap()
     }
 
     pub(super) fn carriers_invite(&self) -> Option<Message> {
@@ -114,10 +125,13 @@ impl Stage {
                 flow.remote,
                 self.w.branch(),
                 self.from,
-                flow.remote,
+                self.contact.map_or(flow.remote.to_string(), str::to_owned),
                 self.headers,
             );
             self.w.forget(who);
+            if !self.w.core.accepts_data(self.w.now, &flow) {
+                return;
+            }
             self.w.input(Input::Message { flow, data: wire_form(&text).into() });
             self.directory_answers();
             resolve(&mut self.w);
@@ -172,6 +186,10 @@ impl Stage {
         let mut settings = settings(self.mode);
         settings.registrar = self.w.config.registrar.clone();
         apply(state, &mut settings, &self.w);
+        // A guard outlives configurations, and knows the phone from its registration.
+        if state != State::RateLimit && state != State::Fraud && self.w.config.guard.is_some() {
+            settings.guard = self.w.config.guard.clone();
+        }
         let mut config = settings.config(self.w.now);
         config.interfaces.iter_mut().for_each(|interface| interface.mode = settings.pbx.mode);
         self.w.config = Arc::new(config);
@@ -218,6 +236,18 @@ impl Stage {
                 self.is_directory_down = true;
                 // The cached password expires, without a turn for the keepalives.
                 self.w.now += Duration::from_secs(61);
+            }
+            State::Banned | State::BannedAtNewPort => {
+                for who in [Who::B, Who::C] {
+                    (0..20).for_each(|_| self.guard().auth_failed(now, who.addr().ip()));
+                }
+                if state == State::BannedAtNewPort {
+                    self.flow.remote.set_port(40_000);
+                }
+            }
+            State::Flooded => {
+                let flooder = Flow { remote: (self.flow.remote.ip(), 40_000).into(), ..self.flow };
+                (0..2_000).for_each(|_| _ = self.w.core.accepts_data(now, &flooder));
             }
             State::NewPort => self.flow.remote.set_port(40_000),
             State::NewTransport => {
