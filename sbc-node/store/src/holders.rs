@@ -55,7 +55,9 @@ impl Holders {
         while let Some(event) = events.next().await {
             if matches!(
                 event,
-                Event::TableChanged(Table::Addresses) | Event::Reloaded | Event::QuorumRegained
+                Event::TableChanged(Table::Addresses | Table::Nodes)
+                    | Event::Reloaded
+                    | Event::QuorumRegained
             ) {
                 self.look(&handle);
             }
@@ -75,7 +77,14 @@ impl Holders {
         self.places.store(Arc::new(places));
         let elsewhere = self.elsewhere.lock();
         elsewhere.set(groups.into_iter().collect());
+        elsewhere.set_members(handle.read(member_addresses));
     }
+}
+
+/// The addresses of the members that have joined by an address and not by a name.
+fn member_addresses(tables: &Tables) -> Vec<IpAddr> {
+    let sockets = tables.nodes().filter_map(|(_, node)| node.address.parse().ok());
+    sockets.map(|socket: std::net::SocketAddr| socket.ip().to_canonical()).collect()
 }
 
 /// The holder of each floating address, as node `id` sees it.

@@ -8,6 +8,7 @@
 //! machine than its holder, and drops those from it. The silence of a peer proves nothing then.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -37,6 +38,7 @@ impl Gap {
 pub struct Elsewhere {
     groups: ArcSwap<Vec<u32>>,
     gaps: ArcSwap<BTreeMap<u32, Gap>>,
+    members: ArcSwap<Vec<IpAddr>>,
 }
 
 impl PartialEq for Elsewhere {
@@ -57,6 +59,15 @@ impl Elsewhere {
     /// float.
     pub fn has(&self, group: u32) -> bool {
         group != 0 && self.groups.load().contains(&group)
+    }
+
+    /// Sets the addresses at which the members of the cluster reach each other.
+    pub fn set_members(&self, addresses: Vec<IpAddr>) {
+        self.members.store(addresses.into());
+    }
+
+    pub fn is_member(&self, address: IpAddr) -> bool {
+        self.members.load().contains(&address)
     }
 
     /// Sets the groups that are undelivered. Only one task may call it.

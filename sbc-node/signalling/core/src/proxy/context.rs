@@ -210,7 +210,8 @@ impl Context {
         if let Some(flow) = cx.directory.flow(&party.flow) {
             let flow = front::current_flow(cx, flow, fork.trunk.as_deref(), message);
             let uri = routes.next_uri(message).filter(|_| !self.request.is_addressed);
-            fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri);
+            let name = self.request.peer_name.as_deref();
+            fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri, name);
         }
         if let Some(way) = next_hop::of_moved_party(cx, message, &party) {
             fork.ways.insert(0, way);
@@ -688,7 +689,13 @@ impl Context {
         let seeks_dialog = fork.hop.is_some()
             && source.as_ref().is_some_and(|it| front::seeks_dialog(cx, it, message));
         let is_wrong_cell = seeks_dialog && failure.status() == 481;
-        let goes_on = goes_on || (has_next_target && (is_silent_cell || is_wrong_cell));
+        // The phones of a tenant that has moved may still be registered in its former cell.
+        let seeks_phones = self.targets.plan().is_some_and(|plan| plan.has_former_cell)
+            && failure.status() == 480
+            && !has_rung
+            && !self.failures.has_best(480);
+        let goes_on =
+            goes_on || (has_next_target && (is_silent_cell || is_wrong_cell || seeks_phones));
         let is_flow = self.targets.plan().is_none()
             && !self.request.is_addressed
             && is_bound_to_flow(fork.reach, fork.trunk.as_deref());

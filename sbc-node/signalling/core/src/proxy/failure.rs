@@ -93,6 +93,10 @@ impl Failures {
         self.best.is_none()
     }
 
+    pub(super) fn has_best(&self, status: u16) -> bool {
+        self.best.as_ref().is_some_and(|(best, _)| best.status() == status)
+    }
+
     /// Of two equal failures the later one wins: a search in turn has passed over the earlier one.
     pub(super) fn add(&mut self, failure: Failure, trunk: Option<Arc<str>>) {
         let is_best = self.best.as_ref().is_none_or(|(best, _)| failure.rank() <= best.rank());

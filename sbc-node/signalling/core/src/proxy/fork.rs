@@ -127,9 +127,17 @@ impl Fork {
         // The last cell may be in a takeover, or only slow.
         let no_answer = no_answer.filter(|_| may_go_on || !cx.directory.is_front());
         if !is_invite {
-            let waits = may_go_on && branch.progress == Progress::None;
-            let least = if cx.directory.is_front() { CELL_TRYING } else { Duration::ZERO };
-            return no_answer.filter(|_| waits).map(|wait| branch.sent_at + wait.max(least));
+            if branch.progress != Progress::None {
+                return None;
+            }
+            if let Some(wait) = no_answer.filter(|_| may_go_on) {
+                let least = if cx.directory.is_front() { CELL_TRYING } else { Duration::ZERO };
+                return Some(branch.sent_at + wait.max(least));
+            }
+            // A front speaks for its cells, so its 504 must arrive before the sender gives up (RFC 4320 §4.2).
+            let is_cell = |trunk: &Arc<Trunk>| cx.routing.table().is_link(trunk.config.interface);
+            let wait = cx.txn.config().timers.f * 3 / 4;
+            return self.trunk.as_ref().is_some_and(is_cell).then(|| branch.sent_at + wait);
         }
         let no_progress = trunk.and_then(|trunk| trunk.failover.no_progress.time(has_next_target));
         let timer_c = cx.directory.config.calls.ring_timeout;

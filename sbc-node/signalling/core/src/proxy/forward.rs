@@ -11,7 +11,7 @@ use super::token::{
     Credentials, Party, Reach, Responder, Sealed, Siblings, TrunkMark, VIA_PARAM, ViaToken,
     uri_param,
 };
-use crate::fleet::TRUNK_PARAM;
+use crate::fleet::{TENANT_PARAM, TRUNK_PARAM};
 use crate::ids::Branch;
 use crate::net::{Destination, Transport};
 use crate::routing::{Hop, called, is_service};
@@ -80,7 +80,8 @@ pub(super) fn write(
     match trunk_for_cell(directory, request, departure) {
         None => edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params)),
         Some(trunk) => {
-            let named = (";", TRUNK_PARAM, "=", trunk);
+            let tenant = request.called_tenant.as_deref().map(|it| (";", TENANT_PARAM, "=", it));
+            let named = ((";", TRUNK_PARAM, "=", trunk), tenant);
             edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params, named))
         }
     };
@@ -254,7 +255,7 @@ fn add_path(
     let is_bound = has_ob || !message.has(HeaderName::Path);
     let reach = if is_bound { Reach::Flow } else { Reach::Source };
     let phone = sender(directory, request, arrival, reach);
-    let token = &directory.signer.seal_path(&phone, departure.trunk, request.options.stateless);
+    let token = &seal_path(directory, request, &phone, departure);
     let socket = departure.socket;
     edit.prepend(HeaderName::Path, OwnUri { socket, token, is_sips: message.wants_tls(), has_ob });
     // Many phones omit the tag, and a registrar may then refuse the Path (RFC 3327 §5.3). Some read only the
@@ -274,13 +275,28 @@ fn rewrite_contacts(
     departure: &Departure<'_>,
 ) {
     let phone = sender(directory, request, arrival, Reach::Flow);
-    let token = directory.signer.seal_path(&phone, departure.trunk, request.options.stateless);
+    let token = seal_path(directory, request, &phone, departure);
     let socket = departure.socket;
     let mut uri = format!("sip:{}@{}", token.text(), socket.address);
     if let Some(name) = socket.listener.transport.uri_param() {
         uri.extend([";transport=", name]);
     }
     contacts::rewrite(edit, &request.message, &uri);
+}
+
+/// The token by which only the registrar reaches a phone: its trunk, or without one its host.
+fn seal_path(
+    directory: &Directory,
+    request: &Request,
+    phone: &Party,
+    departure: &Departure<'_>,
+) -> Sealed {
+    let mut registrar = departure.trunk;
+    if registrar == TrunkMark::default() {
+        let host = departure.socket.flow_to(&departure.dest).remote.ip();
+        registrar = directory.signer.trunkless_host(host);
+    }
+    directory.signer.seal_path(phone, registrar, request.options.stateless)
 }
 
 fn sender(directory: &Directory, request: &Request, arrival: &Socket, reach: Reach) -> Party {

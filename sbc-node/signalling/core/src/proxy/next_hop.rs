@@ -136,7 +136,7 @@ fn relayed(cx: &Cx<'_>, id: InterfaceId, needs: Needs, targets: &[Target]) -> Wa
 }
 
 /// Whoever controls a name chooses its addresses. So a relay reaches only single other hosts: no group, no
-/// link-local address, and no service of this node.
+/// link-local address, and no service of a node of this cluster.
 fn may_relay_to(cx: &Cx<'_>, dest: &Destination) -> bool {
     let Some(socket) = cx.directory.socket_to(dest) else { return false };
     let Flow { local, remote, .. } = socket.flow_to(dest);
@@ -152,17 +152,19 @@ fn may_relay_to(cx: &Cx<'_>, dest: &Destination) -> bool {
     if ip.is_loopback() {
         return local.ip().is_loopback() && !cx.directory.listens_at(remote);
     }
-    !cx.directory.is_own_host(ip)
+    !cx.directory.is_own_host(ip) && !cx.directory.config.elsewhere.is_member(ip)
 }
 
 /// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the
-/// address of its flow. `trunk` is `None` if a reload has removed it.
+/// address of its flow. `trunk` is `None` if a reload has removed it. `name` is the party's host name, if a cell
+/// has given one.
 pub(super) fn of_party(
     cx: &Cx<'_>,
     flow: &Flow,
     party: &Party,
     trunk: Option<&Trunk>,
     uri: Option<UriRef<'_>>,
+    name: Option<&str>,
 ) -> Ways {
     let reach = party.reach;
     let mut ways = Ways::new();
@@ -175,12 +177,41 @@ pub(super) fn of_party(
         ways.extend(of_uri(cx, flow, party, trunk, &uri));
     }
     if flow.conn.is_none() {
-        let way = of_relayed_party(flow, trunk, uri);
+        let way = name.and_then(|name| of_renamed_peer(flow, reach, trunk, name));
+        let way = way.or_else(|| of_relayed_party(flow, trunk, uri));
         ways.push(
             way.unwrap_or_else(|| of_address(flow.interface, Target::of_flow(flow), reach, trunk)),
         );
     }
     ways
+}
+
+/// The way to a TLS peer that a cell knows by another name than the front's configuration does.
+fn of_renamed_peer(
+    flow: &Flow,
+    reach: Reach,
+    trunk: Option<&Trunk>,
+    name: &str,
+) -> Option<WayToTarget> {
+    let own = trunk.and_then(|trunk| named_peer(trunk, reach));
+    if !flow.transport.is_secure() || own.is_some_and(|it| it.host.eq_ignore_ascii_case(name)) {
+        return None;
+    }
+    Some(checked_against(flow, name, None, false))
+}
+
+/// The way to the address of a flow, whose certificate must be valid for `host`.
+fn checked_against(flow: &Flow, host: &str, port: Option<u16>, sips: bool) -> WayToTarget {
+    let query = ResolveQuery {
+        host: host.to_owned(),
+        port,
+        transport: Some(flow.transport),
+        sips,
+        interface: flow.interface,
+        affinity: None,
+    };
+    let pick = Pick::DomainFor(flow.interface, Target::of_flow(flow));
+    WayToTarget::Name(Box::new((query, pick)))
 }
 
 /// The way to a party that a relay has reached by TLS. No peer of a trunk names that party, so its certificate
@@ -194,16 +225,7 @@ fn of_relayed_party(
         return None;
     }
     let uri = uri.filter(|uri| uri.is_sip() && uri.ip().is_none())?;
-    let query = ResolveQuery {
-        host: uri.host().to_owned(),
-        port: uri.port(),
-        transport: Some(flow.transport),
-        sips: uri.scheme() == Scheme::Sips,
-        interface: flow.interface,
-        affinity: None,
-    };
-    let pick = Pick::DomainFor(flow.interface, Target::of_flow(flow));
-    Some(WayToTarget::Name(Box::new((query, pick))))
+    Some(checked_against(flow, uri.host(), uri.port(), uri.scheme() == Scheme::Sips))
 }
 
 /// The flow from which a party has sent its last request, if its token has another.

@@ -24,21 +24,38 @@ const SILENCE_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// The most CDRs of one dialog. A call that spirals through the proxy has one for each pass.
 const PASSES_MAX: usize = 4;
 
+/// Requests of both parties may cross for this long (64 times T1) without showing that a call has gone on.
+const CROSSING_MS: u64 = 32_000;
+
 struct AnsweredCall {
     /// Their `ended_ms` is the last time at which the call was known to be up.
     cdrs: Vec<Cdr>,
     expires: Instant,
 }
 
-/// The answered calls, by the print of their dialog.
+/// Answered calls, by the print of their dialog.
 #[derive(Default)]
-pub(super) struct AnsweredCalls {
+struct CallTable {
     calls: HashMap<u64, AnsweredCall>,
     by_expiry: BTreeSet<(Instant, u64)>,
 }
 
+/// The calls whose CDRs are open, and those that may have outlasted their CDRs.
+#[derive(Default)]
+pub(super) struct AnsweredCalls {
+    open: CallTable,
+    /// The written CDRs of calls whose BYE the other party has not accepted.
+    unconfirmed: CallTable,
+}
+
 impl AnsweredCalls {
     pub(super) fn deadline(&self) -> Option<Instant> {
+        self.open.deadline()
+    }
+}
+
+impl CallTable {
+    fn deadline(&self) -> Option<Instant> {
         self.by_expiry.first().map(|(at, _)| *at)
     }
 
@@ -153,7 +170,7 @@ pub(super) fn answered(cx: &mut Cx<'_>, mut cdr: Box<Cdr>, response: &Message, a
     }
     cx.outbox.outputs.push_back(Output::Event(Event::Answered(cdr.clone())));
     let dialog = dialog_of(cx, response);
-    let mut cdrs = cx.answered.remove(dialog);
+    let mut cdrs = cx.answered.open.remove(dialog);
     cdrs.push(*cdr);
     if !awaits_bye || cdrs.len() > PASSES_MAX {
         write(cx, cdrs.pop());
@@ -161,11 +178,15 @@ pub(super) fn answered(cx: &mut Cx<'_>, mut cdr: Box<Cdr>, response: &Message, a
     if cdrs.is_empty() {
         return;
     }
-    if cx.answered.calls.len() >= cx.directory.config.calls.max_calls {
-        let oldest = cx.answered.remove_oldest();
+    keep_open(cx, dialog, cdrs);
+}
+
+fn keep_open(cx: &mut Cx<'_>, dialog: u64, cdrs: Vec<Cdr>) {
+    if cx.answered.open.calls.len() >= cx.directory.config.calls.max_calls {
+        let oldest = cx.answered.open.remove_oldest();
         write(cx, oldest);
     }
-    cx.answered.insert(cx.now, dialog, cdrs);
+    cx.answered.open.insert(cx.now, dialog, cdrs);
 }
 
 /// Leg B of a call. Its dialog is that of leg A.
@@ -181,7 +202,8 @@ pub(super) fn leg_b(cdr: &Cdr, trunk: Arc<str>, peer: SocketAddr) -> CdrLeg {
 
 /// Takes note of the final response to a request in a dialog, which has arrived at `received`.
 pub(super) fn in_dialog(cx: &mut Cx<'_>, request: &Message, received: Instant, status: u16) {
-    if cx.answered.calls.is_empty() || request.to_tag().is_none() {
+    let AnsweredCalls { open, unconfirmed } = &*cx.answered;
+    if (open.calls.is_empty() && unconfirmed.calls.is_empty()) || request.to_tag().is_none() {
         return;
     }
     let is_success = status / 100 == 2;
@@ -193,26 +215,74 @@ pub(super) fn in_dialog(cx: &mut Cx<'_>, request: &Message, received: Instant, s
         return;
     }
     let dialog = dialog_of(cx, request);
-    let mut cdrs = cx.answered.remove(dialog);
+    let received_ms = cx.clock.unix_ms(received);
+    let mut cdrs = cx.answered.open.remove(dialog);
+    if cdrs.is_empty() {
+        cdrs = resume(cx, dialog, request, received_ms, is_success);
+    }
+    if cdrs.is_empty() {
+        return;
+    }
     for cdr in &mut cdrs {
-        cdr.ended_ms = cdr.ended_ms.max(cx.clock.unix_ms(received));
+        cdr.ended_ms = cdr.ended_ms.max(received_ms);
         if is_end {
-            let is_from_caller = request.from_tag() == cdr.a.remote_tag;
-            cdr.ended_by = if is_from_caller { EndedBy::Caller } else { EndedBy::Callee };
+            cdr.ended_by = sender_of(request, cdr);
             cdr.end_reason = request.header(HeaderName::Reason).map(str::to_owned);
         }
     }
-    if is_end {
-        write(cx, cdrs);
-    } else if !cdrs.is_empty() {
-        cx.answered.insert(cx.now, dialog, cdrs);
+    if !is_end {
+        return keep_open(cx, dialog, cdrs);
     }
+    if !is_success {
+        let unconfirmed = &mut cx.answered.unconfirmed;
+        while unconfirmed.deadline().is_some_and(|at| {
+            at <= cx.now || unconfirmed.calls.len() >= cx.directory.config.calls.max_calls
+        }) {
+            unconfirmed.remove_oldest();
+        }
+        unconfirmed.insert(cx.now, dialog, cdrs.clone());
+    }
+    write(cx, cdrs);
+}
+
+/// Begins further CDRs for a call whose BYE has failed, if `request` shows that the call has gone on. A party can
+/// spoil its BYE so that it gets 481 or no response, and talk on.
+fn resume(
+    cx: &mut Cx<'_>,
+    dialog: u64,
+    request: &Message,
+    received_ms: u64,
+    is_accepted: bool,
+) -> Vec<Cdr> {
+    let written = cx.answered.unconfirmed.calls.get(&dialog).and_then(|call| call.cdrs.first());
+    let has_gone_on = written.is_some_and(|cdr| {
+        received_ms > cdr.ended_ms + CROSSING_MS
+            && (is_accepted || sender_of(request, cdr) != cdr.ended_by)
+    });
+    if !has_gone_on {
+        return Vec::new();
+    }
+    let mut cdrs = cx.answered.unconfirmed.remove(dialog);
+    for cdr in &mut cdrs {
+        cdr.call = CallId(cx.txn.ids().rng().next_u64());
+        cdr.started_ms = cdr.ended_ms;
+        cdr.ringing_ms = None;
+        cdr.answered_ms = Some(cdr.ended_ms);
+        cdr.ended_by = EndedBy::Sbc(EndCause::NoBye);
+        cdr.end_reason = None;
+        cx.outbox.outputs.push_back(Output::Event(Event::Answered(Box::new(cdr.clone()))));
+    }
+    cdrs
+}
+
+fn sender_of(request: &Message, cdr: &Cdr) -> EndedBy {
+    if request.from_tag() == cdr.a.remote_tag { EndedBy::Caller } else { EndedBy::Callee }
 }
 
 /// Writes the CDRs of the calls that have been silent too long.
 pub(super) fn expire(cx: &mut Cx<'_>) {
     while cx.answered.deadline().is_some_and(|at| at <= cx.now) {
-        let cdrs = cx.answered.remove_oldest();
+        let cdrs = cx.answered.open.remove_oldest();
         write(cx, cdrs);
     }
 }
@@ -221,7 +291,7 @@ pub(super) fn expire(cx: &mut Cx<'_>) {
 pub(super) fn write_all(cx: &mut Cx<'_>) {
     let now_ms = cx.clock.unix_ms(cx.now);
     while cx.answered.deadline().is_some() {
-        let mut cdrs = cx.answered.remove_oldest();
+        let mut cdrs = cx.answered.open.remove_oldest();
         for cdr in &mut cdrs {
             cdr.ended_ms = now_ms;
         }

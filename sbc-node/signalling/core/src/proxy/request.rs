@@ -32,6 +32,10 @@ pub(super) struct Request {
     pub(super) breadth: Option<u32>,
     /// A cell has chosen the address of its party.
     pub(super) is_addressed: bool,
+    /// The host name of the TLS peer to which a cell sends it.
+    pub(super) peer_name: Option<Arc<str>>,
+    /// The tenant for whose user a front has chosen the cell.
+    pub(super) called_tenant: Option<Box<str>>,
     /// Set for an ACK or a CANCEL of an inherited call, which goes only to these branches and gets no response.
     pub(super) branches: Option<Branches>,
     /// It is the INVITE of an emergency call from a trunk.
@@ -141,6 +145,8 @@ pub(super) fn examine(
         loop_print: None,
         breadth: None,
         is_addressed: false,
+        peer_name: onward.and_then(|it| cx.routing.table().fronted_name(&it.peer)),
+        called_tenant: None,
         branches,
         is_emergency: false,
         is_repeat: false,
@@ -223,6 +229,9 @@ fn may_use(cx: &Cx<'_>, request: &Request, token: &RouteToken) -> bool {
     let sender = token.sender_flow.filter(|sender| sender.remote.ip() == flow.remote.ip());
     if sender.and_then(|it| cx.directory.flow(&it)).is_some_and(|it| it.interface == flow.interface)
     {
+        return true;
+    }
+    if token.sender == cx.directory.signer.trunkless_host(flow.remote.ip()) {
         return true;
     }
     let trunks = request.source.as_ref().zip(cx.directory.trunk(token.sender));
@@ -360,6 +369,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     }
     request.is_emergency = plan.emergency && request.is(Method::Invite);
     request.options = plan.proxy;
+    request.called_tenant = plan.tenant.take();
     request.loop_print = Some(loop_print);
     Ok(plan)
 }

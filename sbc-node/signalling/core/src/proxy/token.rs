@@ -287,6 +287,11 @@ impl Signer {
         TrunkMark(head(&self.hash(Purpose::Name, &[name], &[]).to_be_bytes()))
     }
 
+    /// The mark of a registrar that a relay has reached, and that belongs to no trunk.
+    pub(super) fn trunkless_host(&self, ip: IpAddr) -> TrunkMark {
+        TrunkMark(head(&self.hash(Purpose::Name, &["host:"], &self.host(ip)).to_be_bytes()))
+    }
+
     pub(super) fn socket(&self, interface: &str, listener: &Listener) -> SocketMark {
         let mut address = Fields::new();
         put_address(&mut address, listener.local);

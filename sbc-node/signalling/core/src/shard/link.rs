@@ -69,7 +69,10 @@ impl Link {
             Some(Claim { cell: Some(_), .. }) if fleet.role != Role::Front => {
                 return Err(SealFault::Claim);
             }
-            Some(Claim { interface, peer, cell }) => {
+            Some(Claim { interface, peer, cell, name }) => {
+                if let Some(name) = name {
+                    env.routing.table().note_fronted_name(peer.domain, name);
+                }
                 let named = env.config.interfaces.iter().find(|it| *it.name == *interface);
                 let interface = named.ok_or(SealFault::Claim)?.id;
                 let cell =
@@ -165,9 +168,10 @@ fn seal(
         Role::Cell(name) => Some(&**name),
         Role::Front => None,
     };
+    let name = peer.and_then(|(_, peer)| env.routing.table().fronted_name(&peer));
     let claim = peer.and_then(|(id, peer)| {
         let interface = &env.config.interfaces.iter().find(|it| it.id == id)?.name;
-        Some(Claim { interface, peer, cell })
+        Some(Claim { interface, peer, cell, name: name.as_deref() })
     });
     let addr = other_address.unwrap_or(target.addr);
     let data = fleet.keys.seal(&sent.data, claim, addr, unix_ms)?;

@@ -114,3 +114,21 @@ fn a_full_table_a_stop_and_a_route_without_record_route_lose_no_record() {
     w.call(CARRIER, &invite().numbered(3));
     assert_eq!(only_cdr(&mut w).ended_by, NO_BYE);
 }
+
+#[test]
+fn a_call_that_goes_on_after_a_failed_bye_gets_a_record_for_the_rest() {
+    for (talked_ms, status, rest) in
+        [(600_000, 200, vec![600_000]), (600_000, 481, vec![600_000]), (100, 200, vec![])]
+    {
+        let mut w = world();
+        let (caller, callee) = w.call(CARRIER, &invite());
+        w.wait_ms(1_000);
+        let spoilt = w.in_dialog(&caller, "BYE", 2).one("BYE>app1");
+        w.reply(&spoilt, 481);
+        assert_eq!(only_cdr(&mut w).duration_ms(), 1_000);
+        w.wait_ms(talked_ms);
+        let bye = w.in_dialog(&callee, "BYE", 1).one("BYE>carrier");
+        w.reply(&bye, status);
+        assert_eq!(cdrs(&mut w).iter().map(Cdr::duration_ms).collect::<Vec<_>>(), rest);
+    }
+}

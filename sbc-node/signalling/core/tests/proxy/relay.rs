@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use sbc_core::fixtures;
 use sbc_core::net::{Host, InterfaceId, Target, Transport};
 use sbc_core::routing::{RouteMatch, RouteQuery, RouteTarget};
+use sbc_core::sip::HeaderName;
 
 use crate::text::Text;
 use crate::world::{APP1, CARRIER, OTHER, PHONE, World, udp};
@@ -114,4 +115,27 @@ fn a_uri_with_an_alias_is_for_the_proxy() {
         w.send(APP1, &invite(uri).numbered(n)).is("INVITE>carrier");
     }
     w.send(APP1, &Text::request("OPTIONS", APP1).to("sip:proxy.example.com")).is("200>app1");
+}
+
+#[test]
+fn a_relay_reaches_no_other_node_of_the_cluster() {
+    let mut w = world();
+    w.config.elsewhere.set_members(vec![IpAddr::from([10, 0, 0, 77])]);
+    w.send(APP1, &invite("sip:bob@10.0.0.77:7000")).is("500>app1");
+}
+
+#[test]
+fn only_the_registrar_that_a_relay_has_reached_may_use_the_path() {
+    let mut w = world();
+    w.reload(|setup| {
+        setup.routing.routes[0].proxy.path = true;
+        setup.trunk("phones").sources[0].net = "192.0.2.128/25".parse().expect("a network");
+    });
+    let register = Text::request("REGISTER", APP1).to("sip:198.51.100.80");
+    let sent = w.send(APP1, &register).one("REGISTER>198.51.100.80");
+    let route = format!("Route: {}", sent.header(HeaderName::Path).expect("Path"));
+    let call = |flow| Text::request("INVITE", flow).to("sip:alice@10.6.6.6").with(&route);
+    let stranger = udp([198, 51, 100, 81], 5060);
+    w.send(stranger, &call(stranger).numbered(1)).is("403>198.51.100.81");
+    w.send(sent.flow, &call(sent.flow).numbered(2)).is("INVITE>app1");
 }

@@ -27,6 +27,9 @@ pub const FRONT_TRUNK: &str = "fleet:front";
 /// The parameter in the front's Via that names the trunk from which a request has come.
 pub const TRUNK_PARAM: &str = "trunk";
 
+/// The parameter in the front's Via that names the tenant for whose user it has chosen the cell.
+pub const TENANT_PARAM: &str = "tenant";
+
 /// The addresses of a cell that a request tries while it has another cell left.
 pub const ADDRESSES_TRIED_MAX: usize = 2;
 

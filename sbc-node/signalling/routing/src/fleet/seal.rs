@@ -1,7 +1,7 @@
 //! The seal of a datagram between front and cell: one header, directly after the first line.
 //!
 //! ```text
-//! Fleet-Seal: MAC UNIX-MS [INTERFACE TRANSPORT ADDRESS DOMAIN [CELL]]
+//! Fleet-Seal: MAC UNIX-MS [INTERFACE TRANSPORT ADDRESS DOMAIN [CELL [NAME]]]
 //! ```
 //!
 //! The words in brackets are the claim: the peer from which a request has come, or to which it shall go. The MAC
@@ -34,6 +34,8 @@ pub struct Claim<'a> {
     pub peer: Target,
     /// The cell that sends the request; `None` from the front.
     pub cell: Option<&'a str>,
+    /// The host name of a TLS peer. Only a cell writes it.
+    pub name: Option<&'a str>,
 }
 
 /// The reason why a datagram of the link is dropped.
@@ -105,10 +107,10 @@ impl Keys {
     ) -> Option<Bytes> {
         let (first, rest) = split_line(message)?;
         let mut words = format!(" {unix_ms}");
-        if let Some(Claim { interface, peer, cell }) = claim {
+        if let Some(Claim { interface, peer, cell, name }) = claim {
             write!(words, " {interface} {} {} {}", peer.transport, peer.addr, peer.domain.0)
                 .ok()?;
-            words.extend(cell.into_iter().flat_map(|cell| [" ", cell]));
+            words.extend([cell, name].into_iter().map_while(|word| word).flat_map(|it| [" ", it]));
         }
         words.push_str("\r\n");
         let mac = mac(self.0.first()?, to, [first, words.as_bytes(), rest]);
@@ -138,7 +140,7 @@ impl Keys {
         let claim = match words.next() {
             Some(interface) => {
                 let peer = peer(&mut words).ok_or(SealFault::Claim)?;
-                Some(Claim { interface, peer, cell: words.next() })
+                Some(Claim { interface, peer, cell: words.next(), name: words.next() })
             }
             None => None,
         };
@@ -234,6 +236,7 @@ mod tests {
             interface: "outside",
             peer: Target { domain: DomainId(7), ..peer },
             cell: Some("a"),
+            name: Some("sip.example.com"),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::guard::OverLimit;
 use super::admission::{CallLimits, Counted, Denial, Gate, Pass, Permit};
 use super::share::{Claims, LimitKey, Purpose, Sharing, Shortage};
 use super::users::{UserGates, UserLimitKey};
-use super::{Caller, Reject, RejectCause};
+use super::{Caller, CountedIn, Reject, RejectCause};
 
 /// The calls that a limit counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,7 +184,11 @@ impl Callers {
         };
         let at = self.limits.iter().position(about)?;
         let config = &self.limits.get(at)?.config;
-        let counted = if matches!(config.by, CallsBy::Domain(_)) { domain } else { user };
+        let counted = match (matches!(config.by, CallsBy::Domain(_)), caller.counted_in) {
+            (true, CountedIn::Any | CountedIn::Domain) => domain,
+            (false, CountedIn::Any | CountedIn::User) => user,
+            (true, CountedIn::User) | (false, CountedIn::Domain) => return None,
+        };
         Some((at, UserLimitKey::new(&config.name, counted)))
     }
 

@@ -141,6 +141,8 @@ pub struct RouteQuery<'a> {
     pub follows_invite: bool,
     /// A front gets it inside a dialog from a trunk that ignores Record-Route. Any cell may have the dialog.
     pub seeks_dialog: bool,
+    /// In a cell: the front has sent the request here for a user of this tenant.
+    pub fronts_tenant: Option<&'a str>,
     /// The time of the request, for prices and for routes with hours.
     pub unix_s: u64,
     /// The user's caller ID, which is shown to targets other than phones.
@@ -184,6 +186,18 @@ pub struct Caller<'a> {
     pub is_service: bool,
     /// The call takes the place of one that counts for `user`, so that user's limit does not refuse it.
     pub is_successor: bool,
+    pub counted_in: CountedIn,
+}
+
+/// The kinds of limits in which a call counts for its user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CountedIn {
+    #[default]
+    Any,
+    /// Only a limit for the user's whole domain.
+    Domain,
+    /// Only a limit for each user.
+    User,
 }
 
 /// The party in the From of a request that a registered user causes.
@@ -256,8 +270,10 @@ pub struct Plan {
     /// The options of the route, if the source belongs to a proxy.
     pub proxy: ProxyOptions,
     /// The tenant in which phones are looked up as targets: the sender's, unless a route matches
-    /// the `domain` of another tenant. `None` for senders outside all tenants.
+    /// the `domain` of another tenant. `None` for senders outside all tenants. On a front, the called tenant.
     pub tenant: Option<Box<str>>,
+    /// On a front: the called tenant has moved lately, and the targets include its former cell.
+    pub has_former_cell: bool,
     /// Counts the calls of the group, also if it has no limits.
     gate: Arc<Gate>,
     group_limits: CallLimits,

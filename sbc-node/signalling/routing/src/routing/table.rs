@@ -7,6 +7,7 @@
 
 mod cells;
 mod front_sources;
+mod fronted_names;
 mod hops;
 mod index;
 mod limits;
@@ -257,6 +258,7 @@ pub struct Table {
     front: Option<FrontIndex>,
     /// Used in the cell of a fleet.
     front_sources: front_sources::FrontSources,
+    fronted_names: Arc<fronted_names::FrontedNames>,
 }
 
 impl Table {
@@ -296,6 +298,7 @@ impl Table {
             fleet: config.fleet,
             front: None,
             front_sources: Default::default(),
+            fronted_names: previous.map_or_else(Arc::default, |p| p.fronted_names.clone()),
         };
         let callers = previous.map(|p| &p.callers);
         table.callers = Callers::new(config.admission.callers, callers, &table.sharing);
@@ -308,7 +311,8 @@ impl Table {
             table.removed =
                 previous.removed.next(previous.trunks.iter().flatten(), is_configured, now);
         }
-        table.front = FrontIndex::of(&table);
+        table.front = FrontIndex::of(&table, previous, now);
+        table.note_fronted_names();
         let old_groups = previous.iter().flat_map(|previous| &previous.groups);
         // The gate of a trunk that was called directly cannot be shared.
         let old_groups = old_groups.filter(|group| group.gate.key().is_some());

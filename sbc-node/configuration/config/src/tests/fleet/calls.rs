@@ -353,7 +353,7 @@ fn a_cell_takes_no_request_that_another_cell_has_meant_for_the_front() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     let invite = lab.request(CARRIER, "INVITE", NUMBERS, "");
     let peer = sbc_core::net::Target::new(Transport::Udp, CARRIER.addr());
-    let claim = sbc_core::fleet::Claim { interface: "outside", peer, cell: Some("a") };
+    let claim = sbc_core::fleet::Claim { interface: "outside", peer, cell: Some("a"), name: None };
     let (from, to) = ("10.0.1.1:5090".parse().unwrap(), "10.0.2.1:5090".parse().unwrap());
     let keys = sbc_core::fleet::Keys::new(["the key of this fleet"]);
     let data = keys.seal(invite.as_bytes(), Some(claim), to, 1_800_000_002_000).unwrap();
@@ -500,4 +500,14 @@ fn a_call_follows_a_phone_that_registers_or_sends_a_request_from_another_place()
         lab.in_dialog(CARRIER, "BYE", &ok);
         lab.take(moved, "BYE");
     }
+}
+
+#[test]
+fn a_bye_to_a_dead_cell_gets_504_before_its_sender_gives_up() {
+    let mut lab = Lab::new(&with_carrier("cell = \"a\""));
+    let (ok, _) = lab.call(CARRIER, NUMBERS, PBX);
+    lab.nodes[1].is_dead = true;
+    lab.in_dialog(CARRIER, "BYE", &ok);
+    lab.wait(30);
+    lab.take(CARRIER, "SIP/2.0 504");
 }

@@ -1,6 +1,6 @@
 //! Calls while a change of the configuration reaches one cluster after the other.
 
-use sbc_core::net::Transport;
+use sbc_core::net::{DomainId, Transport};
 use sbc_core::sip::HeaderName;
 
 use super::lab::{FRONT, Lab, Party};
@@ -144,6 +144,71 @@ fn calls_that_are_up_and_new_ones_outlast_each_kind_of_change() {
                 lab.hang_up(callee, &invite, caller);
             }
             assert_eq!(lab.calls(), [0, 0]);
+        }
+    }
+}
+
+#[test]
+fn a_tenant_that_moves_is_called_in_the_cell_where_its_phone_is_registered() {
+    let moved = SHARED
+        .replace("tenants = \"a.example\"\n", "")
+        .replace("tenants = \"b.example\"", "tenants = [\"a.example\", \"b.example\"]");
+    let ann = Party(Transport::Udp, "203.0.113.1:40001");
+    let numbers = [NUMBERS[0], "+4930111111@sip.example.com"];
+    for order in [[1, 2, FRONT], [FRONT, 2, 1]] {
+        let mut lab = Lab::new(SHARED);
+        lab.request(ann, "REGISTER", ["ann@a.example"; 2], "");
+        for node in order {
+            reload(&mut lab, node, &moved);
+            lab.call(CARRIER, numbers, ann);
+        }
+        assert_eq!(lab.calls(), [3, 0]);
+        lab.request(ann, "REGISTER", ["ann@a.example"; 2], "");
+        lab.take(ann, "SIP/2.0 200");
+        lab.call(CARRIER, numbers, ann);
+        assert_eq!(lab.calls(), [3, 1]);
+    }
+    // Without any phone, each of the two cells is asked once.
+    let mut lab = Lab::new(SHARED);
+    [1, 2, FRONT].into_iter().for_each(|node| reload(&mut lab, node, &moved));
+    lab.request(CARRIER, "INVITE", numbers, "");
+    lab.take(CARRIER, "SIP/2.0 480");
+    assert_eq!([1, 2].map(|cell| lab.nodes[cell].cdrs.len()), [1, 1]);
+}
+
+#[test]
+fn the_front_checks_a_tls_peer_against_the_name_that_its_cell_has_called() {
+    let folder = tempfile::tempdir().unwrap();
+    let [chain, key_file] = ["a.pem", "a.key"].map(|name| folder.path().join(name));
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+    std::fs::write(&chain, certificate.pem()).unwrap();
+    std::fs::write(&key_file, key.serialize_pem()).unwrap();
+    let tls = format!(
+        "\"tls://192.0.2.1\"]\ntls.certificates = [{{ chain = {chain:?}, key = {key_file:?} }}]"
+    );
+    let front_with_tls = |shared: &str| front(shared).replace("\"ws://192.0.2.1\"]", &tls);
+    let named = |name: &str| {
+        with_carrier("cell = \"a\"").replace("\"198.51.100.1\"", &format!("\"tls://{name}\""))
+    };
+    let old = Party(Transport::Tls, "198.51.100.1:5061");
+    for new in [old, Party(Transport::Tls, "198.51.100.9:5061")] {
+        let mut lab = Lab::new(SHARED);
+        lab.names.insert("old.example", Ok(vec![old.addr().ip()]));
+        lab.names.insert("new.example", Ok(vec![new.addr().ip()]));
+        lab.replace(FRONT, &front_with_tls(&named("old.example")));
+        lab.replace(1, &cell(1, &named("old.example")));
+        lab.replace(2, &cell(2, &named("old.example")));
+        lab.wait(40);
+        let (first, _) = lab.call(PBX, NUMBERS, old);
+        reload(&mut lab, 1, &named("new.example"));
+        let (second, _) = lab.call(PBX, NUMBERS, new);
+        assert_eq!(lab.last_domain, DomainId::of_fronted("new.example"));
+        lab.reload(FRONT, &front_with_tls(&named("new.example")));
+        for (ok, carrier, name) in [(first, old, "old.example"), (second, new, "new.example")] {
+            lab.in_dialog(PBX, "INFO", &ok);
+            lab.take(carrier, "INFO");
+            assert_eq!(lab.last_domain, DomainId::of_fronted(name));
         }
     }
 }

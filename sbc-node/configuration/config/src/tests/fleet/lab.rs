@@ -10,7 +10,7 @@ use sbc_core::contract::{
 use sbc_core::guard::Guard;
 use sbc_core::media::SideSpec;
 use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{ConnId, Flow, Interface, Target, Transmit, Transport};
+use sbc_core::net::{ConnId, DomainId, Flow, Interface, Target, Transmit, Transport};
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, HeaderName, Limits, Message};
 
@@ -60,6 +60,8 @@ pub(super) struct Lab {
     pub(super) link: Vec<Datagram>,
     /// The messages to parties that no test has taken yet.
     pub(super) outside: VecDeque<(Transport, SocketAddr, Message)>,
+    /// The name against which the latest message to a party had its certificate checked.
+    pub(super) last_domain: DomainId,
     branches: u32,
 }
 
@@ -113,6 +115,7 @@ impl Lab {
             names: BTreeMap::new(),
             link: Vec::new(),
             outside: VecDeque::new(),
+            last_domain: DomainId::default(),
             branches: 0,
         };
         lab.wait(2);
@@ -164,7 +167,15 @@ impl Lab {
                     let port = query.port.unwrap_or(transport.default_port());
                     let literal = query.host.parse::<IpAddr>().ok().map(|ip| Ok(vec![ip]));
                     let found = literal.or_else(|| self.names.get(&*query.host).cloned());
-                    let target = |ip| Target::new(transport, SocketAddr::new(ip, port));
+                    // Like the edge, which numbers the names of TLS peers in its own way.
+                    let domain = match query.host.parse::<IpAddr>() {
+                        Err(_) if transport.is_fronted() || transport.is_secure() => {
+                            DomainId::of_fronted(&query.host)
+                        }
+                        _ => DomainId::default(),
+                    };
+                    let target =
+                        |ip| Target { domain, ..Target::new(transport, SocketAddr::new(ip, port)) };
                     let result = found.unwrap_or(Err(ResolveError::NotFound));
                     let result = result.map(|all| all.into_iter().map(target).collect());
                     self.feed(at, Input::Resolved { id, result });
@@ -192,6 +203,7 @@ impl Lab {
         let text = String::from_utf8_lossy(&data).into_owned();
         assert!(at == FRONT && !text.contains("Fleet-Seal"), "node {at} sends\n{text}");
         let message = sip::parse(data, &Limits::default()).unwrap();
+        self.last_domain = target.domain;
         self.outside.push_back((target.transport, target.addr, message));
     }
 

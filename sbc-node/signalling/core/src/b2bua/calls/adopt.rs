@@ -331,7 +331,7 @@ fn restored_call(
     let target = cx.env.routing.carry_on(cx.now, &b.trunk);
     let number = wire::uri_of(&b.dialog.remote);
     let number = crate::sip::UriRef::parse(number).ok().and_then(|u| u.user()).unwrap_or("");
-    let caller = permission::count(cx, permission::counted_user(cx, &record.billing, &b), number);
+    let caller = permission::count_payer(cx, &record.billing, &b, number);
     let picker = permission::count_picker(cx, &record.billing, &b);
     let facts = Facts::restored(record);
     let mut up = Established::new(Box::new(b));

@@ -279,8 +279,7 @@ impl Call {
         let source = cx.env.routing.admit(cx.now, &self.a.trunk, true).ok();
         let target = cx.env.routing.carry_on(cx.now, &up.b.trunk);
         let billing = self.facts.billing();
-        let user = permission::counted_user(cx, billing, &up.b);
-        let caller = permission::count(cx, user, &billing.number);
+        let caller = permission::count_payer(cx, billing, &up.b, &billing.number);
         let picker = permission::count_picker(cx, self.facts.billing(), &up.b);
         self.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
         cx.env.stats.attempts += 1;

@@ -17,6 +17,7 @@ use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::in_dialog::commit;
 use crate::b2bua::in_dialog::transfer::{confirm, write_hand_over};
 use crate::b2bua::inbound::emergency::may_begin_call;
+use crate::b2bua::inbound::permission;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::message::{body, numbers};
 use crate::b2bua::offer_answer::transfer::{connect, with_own_keys};
@@ -166,6 +167,8 @@ impl Call {
         if let Phase::Up(up) = &mut self.phase {
             up.limit_duration(cx, key, &self.a, &mut self.facts);
         }
+        let parker = permission::count_parker(cx, self.facts.billing());
+        self.account().permits.extend(parker);
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
         self.a.sdp.keep_version_of(&before);
         self.media.let_transferee_hear(cx);

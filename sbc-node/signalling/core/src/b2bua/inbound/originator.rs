@@ -11,6 +11,7 @@ use crate::b2bua::env::{Cx, Refuse, Sender};
 use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
+use crate::fleet::TENANT_PARAM;
 use crate::registrar::{ImsCaller, is_public_number};
 use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk};
 use crate::sip::{HeaderName, Message, escape_user};
@@ -182,6 +183,9 @@ impl Originator {
         query.emergency =
             self.owner.trunk.marks_emergency(message) && writer.marks_emergency(message);
         query.user = self.owner.user.as_ref();
+        if cx.env.routing.table().fleet.is_some() {
+            query.fronts_tenant = message.via().ok().and_then(|via| via.params.get(TENANT_PARAM));
+        }
         query.tenant = self.tenant(cx);
         // A request to our Contact at a core registrar is for a user of the domain in `rd`. A phone cannot
         // use the parameter to make routes see another domain than the registrar does.

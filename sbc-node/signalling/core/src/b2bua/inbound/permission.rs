@@ -18,9 +18,11 @@ use crate::b2bua::message::ims;
 use crate::consult::{Decision, RedirectTo};
 use crate::contract::Billing;
 use crate::grounds::{Barred, Grounds, LimitReached};
+use crate::queues::QueueOutcome;
 use crate::registrar::KnownUsers;
 use crate::routing::{
-    Caller, Claims, Field, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery, Trunk,
+    Caller, Claims, CountedIn, Field, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery,
+    Trunk,
 };
 use crate::sip::Method;
 use crate::user_id::UserId;
@@ -189,7 +191,11 @@ pub(crate) fn limit_text(cx: &Cx<'_>, owner: &Owner, plan: &Plan) -> Result<(), 
 
 /// Counts a call that was admitted before, here or on another node. No limit refuses it.
 pub(crate) fn count(cx: &Cx<'_>, user: Option<&str>, number: &str) -> Option<Permit> {
-    cx.env.routing.admit_call(cx.now, &caller(cx, user, number), true, &mut Claims::default()).ok()
+    count_caller(cx, &caller(cx, user, number))
+}
+
+fn count_caller(cx: &Cx<'_>, caller: &Caller<'_>) -> Option<Permit> {
+    cx.env.routing.admit_call(cx.now, caller, true, &mut Claims::default()).ok()
 }
 
 /// Whether an address is that of a park slot.
@@ -197,18 +203,36 @@ pub(crate) fn is_slot(cx: &Cx<'_>, user: &UserId) -> bool {
     queue_plan(cx).and_then(|plan| plan.queue(user.aor())).is_some_and(|queue| queue.is_slot)
 }
 
-/// The user in whose limits a call with leg `b` counts. A parked call does not count for the user that has parked it.
-pub(crate) fn counted_user<'a>(cx: &Cx<'_>, billing: &'a Billing, b: &Leg) -> Option<&'a str> {
-    let is_parked = billing.transfer_of.is_some()
+/// Like [`count`], for the user that pays for a call with leg `b`. A parked call counts for the domain of the user
+/// that has parked it, but not for that user.
+pub(crate) fn count_payer(cx: &Cx<'_>, billing: &Billing, b: &Leg, number: &str) -> Option<Permit> {
+    let mut payer = caller(cx, billing.user.as_deref(), number);
+    if billing.transfer_of.is_some()
         && b.trunk.config.is_waiting_room()
-        && b.user.as_ref().is_some_and(|room| is_slot(cx, room));
-    if is_parked { None } else { billing.user.as_deref() }
+        && b.user.as_ref().is_some_and(|room| is_slot(cx, room))
+    {
+        payer.counted_in = CountedIn::Domain;
+    }
+    count_caller(cx, &payer)
 }
 
-/// Like [`count`], for the user that has picked a call up, if leg `b` is such a user's.
+/// Like [`count`], for the user that has answered the ring-back of a call that it had parked. The call counts
+/// for the domain already, as one of the slot.
+pub(crate) fn count_parker(cx: &Cx<'_>, billing: &Billing) -> Option<Permit> {
+    let visit = billing.queue.as_ref().filter(|visit| visit.outcome == QueueOutcome::Offer)?;
+    if billing.is_picked_up || !queue_plan(cx)?.is_slot(&visit.queue) {
+        return None;
+    }
+    let parker = caller(cx, Some(visit.agent.as_deref()?), "");
+    count_caller(cx, &Caller { counted_in: CountedIn::User, ..parker })
+}
+
+/// Like [`count`], for the user that has picked a call up or has taken its ring-back, on leg `b`.
 pub(crate) fn count_picker(cx: &Cx<'_>, billing: &Billing, b: &Leg) -> Option<Permit> {
-    let picker = b.user.as_ref().filter(|_| billing.is_picked_up)?;
-    count(cx, Some(picker.aor()), "")
+    if !billing.is_picked_up {
+        return count_parker(cx, billing);
+    }
+    count(cx, Some(b.user.as_ref()?.aor()), "")
 }
 
 /// Reports a call to the fraud profiles, and refuses it if they block it. `account` is a user or a trunk.

@@ -36,7 +36,7 @@ use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Billing, Refused};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;
-use crate::routing::{Claimed, Claims, Permit, Plan, Redirects, Trunk, called};
+use crate::routing::{Claimed, Claims, CountedIn, Permit, Plan, Redirects, Trunk, called};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef, is_sips};
 use crate::user_id::UserId;
@@ -375,7 +375,7 @@ impl Search {
         account.permits.iter_mut().for_each(Permit::leave_prefixes);
         let mut caller = permission::forwarder(cx, contact.forwarder.as_ref(), plan);
         if parks(cx, contact, invite, plan) {
-            caller.user = None;
+            caller.counted_in = CountedIn::Domain;
         }
         cx.env.routing.claim_call(cx.now, &caller, plan, &mut self.claims)
     }
@@ -405,7 +405,7 @@ impl Search {
             None => self.redirections.replace_fraud_entry(cx, account),
         };
         if parks(cx, contact, &invite, &plan) {
-            caller.user = None;
+            caller.counted_in = CountedIn::Domain;
         }
         let charged = user.as_deref().unwrap_or(by.trunk().name());
         let (permit, fraud_entry) =
@@ -479,7 +479,7 @@ impl Redirections {
     }
 }
 
-/// Whether a transfer leads into a park slot and nowhere else. The call then does not count in the limits of the
+/// Whether a transfer leads into a park slot and nowhere else. The call then does not count in the own limit of the
 /// user that parks it, who could otherwise not dial the slot to take it back.
 fn parks(cx: &Cx<'_>, contact: &Contact, invite: &Message, plan: &Plan) -> bool {
     let is_slot = |hop| {

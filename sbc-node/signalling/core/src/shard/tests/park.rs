@@ -106,18 +106,48 @@ fn two_slots() -> Services {
     Services { queues: queues.into(), address_group: 1, ..Services::default() }
 }
 
+fn with_one_call_for(by: CallsBy) -> Centre {
+    let mut settings = hoster();
+    settings.admission.callers.push(CallerLimit {
+        name: "each".into(),
+        by,
+        limits: CallLimits { max_calls: Some(1), max_cps: None },
+        over: OverLimit::Forbidden,
+        retry_after_s: 1,
+    });
+    Centre::begin_with(settings, two_slots())
+}
+
+#[test]
+fn a_parked_call_counts_in_the_limit_of_its_tenant() {
+    for is_moved in [false, true] {
+        let mut c = with_one_call_for(CallsBy::Domain(Vec::new()));
+        assert!(parks(&mut c, A100).1.contains(" 200 "));
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A101, "102"), Some(403));
+    }
+}
+
+#[test]
+fn a_ring_back_counts_for_the_parker_that_has_answered_it() {
+    for is_moved in [false, true] {
+        let mut c = with_one_call_for(CallsBy::User(Vec::new()));
+        let (caller, _) = parks(&mut c, A100);
+        c.wait_s(120);
+        c.takes(A100, &caller);
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A100, "101"), Some(403));
+    }
+}
+
 #[test]
 fn parked_calls_do_not_count_in_the_limit_of_their_parker() {
     for is_moved in [false, true] {
-        let mut settings = hoster();
-        settings.admission.callers.push(CallerLimit {
-            name: "each".into(),
-            by: CallsBy::User(Vec::new()),
-            limits: CallLimits { max_calls: Some(1), max_cps: None },
-            over: OverLimit::Forbidden,
-            retry_after_s: 1,
-        });
-        let mut c = Centre::begin_with(settings, two_slots());
+        let mut c = with_one_call_for(CallsBy::User(Vec::new()));
         assert!(parks(&mut c, A100).1.contains(" 200 "));
         if is_moved {
             c.moves();

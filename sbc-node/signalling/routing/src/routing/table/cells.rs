@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use smallvec::SmallVec;
@@ -36,15 +36,25 @@ pub(super) struct FrontIndex {
     phones: HashMap<InterfaceId, TrunkId>,
     /// The peers that cells reach through the front, by their hosts.
     peers: HashMap<(InterfaceId, DomainId), Vec<(TrunkId, usize)>>,
+    /// For each tenant that has moved, its former cell and the time of the move.
+    former_cells: HashMap<Box<str>, (Arc<str>, Instant)>,
 }
 
 impl FrontIndex {
     /// `None` unless the table is that of a front.
-    pub(super) fn of(table: &Table) -> Option<FrontIndex> {
+    pub(super) fn of(table: &Table, previous: Option<&Table>, now: Instant) -> Option<FrontIndex> {
         let fleet = table.fleet.clone().filter(|fleet| fleet.role == Role::Front)?;
         let id_of = |name: &str| table.trunk_names.get(trunk_of_cell(name).as_str()).copied();
         let cells = fleet.cells.iter().map(|cell| id_of(&cell.name)).collect::<Option<_>>()?;
-        let mut index = FrontIndex { fleet, cells, phones: HashMap::new(), peers: HashMap::new() };
+        let before = previous.and_then(|previous| previous.front.as_ref());
+        let former_cells = before.map(|it| it.former_cells_after(&fleet, now)).unwrap_or_default();
+        let mut index = FrontIndex {
+            fleet,
+            cells,
+            phones: HashMap::new(),
+            peers: HashMap::new(),
+            former_cells,
+        };
         for trunk in table.trunks() {
             let interface = trunk.config.interface;
             if trunk.config.users {
@@ -59,6 +69,39 @@ impl FrontIndex {
         }
         Some(index)
     }
+
+    /// The former cells of the tenants once `next` has replaced this fleet.
+    fn former_cells_after(
+        &self,
+        next: &Fleet,
+        now: Instant,
+    ) -> HashMap<Box<str>, (Arc<str>, Instant)> {
+        let mut former_cells = self.former_cells.clone();
+        former_cells.retain(|tenant, _| next.cell_of_tenant(tenant).is_some());
+        for cell in &self.fleet.cells {
+            for tenant in &cell.tenants {
+                if next.cell_of_tenant(tenant).is_some_and(|home| *home != cell.name) {
+                    former_cells.insert((**tenant).into(), (cell.name.clone(), now));
+                }
+            }
+        }
+        former_cells
+    }
+
+    /// The cell that a tenant has left, as long as registrations may remain there.
+    fn former_cell(&self, now: Instant, tenant: &str, query: &RouteQuery<'_>) -> Option<&Arc<str>> {
+        let (cell, moved) = self.former_cells.get(tenant.to_ascii_lowercase().as_str())?;
+        let longest = Duration::from_secs(query.known_users?.policy.expires_max.into());
+        (now < *moved + longest).then_some(cell)
+    }
+}
+
+/// The only cell that can serve a request, if there is one.
+#[derive(Default)]
+struct Home<'a> {
+    cell: Option<&'a Arc<str>>,
+    /// Set if the request is a trunk's, and goes to that cell for a user of this tenant.
+    called_tenant: Option<Box<str>>,
 }
 
 impl Table {
@@ -110,13 +153,16 @@ impl Table {
             return Err(Reject::new(403, "Forbidden", RejectCause::NoRoute));
         }
         let follows_invite = query.follows_invite;
-        let home = self.home(&front.fleet, source, query);
+        let Home { cell: home, called_tenant } = self.home(&front.fleet, source, query);
+        let former = called_tenant.as_ref().and_then(|it| front.former_cell(now, it, query));
         let mut cells: SmallVec<[(f64, &Arc<Trunk>); 8]> = SmallVec::new();
         for (cell, id) in front.fleet.cells.iter().zip(&front.cells) {
             let Some(trunk) = self.trunk(*id) else { continue };
             // A cell that drains keeps the calls that no other one can take.
             if home.map_or(follows_invite || trunk.is_up(), |home| *home == cell.name) {
                 cells.push((claim_of_trunk(query.call_id, &cell.name, cell.weight), trunk));
+            } else if former == Some(&cell.name) {
+                cells.push((f64::NEG_INFINITY, trunk));
             }
         }
         cells.sort_by(|one, other| other.0.total_cmp(&one.0));
@@ -170,7 +216,15 @@ impl Table {
         }
         targets.truncate(MAX_HOPS);
         let proxy = ProxyOptions { path: true, ..ProxyOptions::default() };
-        Ok(Plan { route: ROUTE.into(), targets, proxy, emergency, ..Plan::default() })
+        Ok(Plan {
+            route: ROUTE.into(),
+            targets,
+            proxy,
+            emergency,
+            tenant: called_tenant,
+            has_former_cell: former.is_some(),
+            ..Plan::default()
+        })
     }
 
     /// Adds the cells that an ordinary call would not try: those of other tenants and trunks, those that drain,
@@ -201,33 +255,31 @@ impl Table {
         );
     }
 
-    /// The only cell that can serve a request, if there is one.
-    fn home<'a>(
-        &'a self,
-        fleet: &'a Fleet,
-        source: &'a Trunk,
-        query: &RouteQuery<'_>,
-    ) -> Option<&'a Arc<str>> {
+    fn home<'a>(&'a self, fleet: &'a Fleet, source: &'a Trunk, query: &RouteQuery<'_>) -> Home<'a> {
         let of_domain = |host: &str| {
             fleet.cell_of_tenant(query.known_users?.policy.domain_aliases.domain(host))
         };
         let of_user = |user: &str, host: &str| {
-            let known = query.known_users?;
-            fleet.cell_of_tenant(known.domain_called(None, &percent_decode(user), host)?)
+            let user = percent_decode(user);
+            let tenant = query.known_users?.domain_called(None, &user, host)?;
+            let cell = fleet.cell_of_tenant(tenant)?;
+            Some(Home { cell: Some(cell), called_tenant: Some(tenant.into()) })
         };
         if source.config.users {
-            return of_domain(query.from_host)
-                .or_else(|| of_user(query.from_user, query.from_host));
+            let cell = of_domain(query.from_host)
+                .or_else(|| of_user(query.from_user, query.from_host)?.cell);
+            return Home { cell, ..Home::default() };
         }
         let pinned = source.config.cell.as_ref();
-        let Some((trunks, called)) = self.led_to(source, query) else { return pinned };
+        let of_trunk = |cell| Home { cell, ..Home::default() };
+        let Some((trunks, called)) = self.led_to(source, query) else { return of_trunk(pinned) };
         // No other cell could reach a user, so its cell goes before that of the source.
         let mut targets = trunks.into_iter().filter_map(|id| self.trunk(id));
         let of_target = targets.find_map(|trunk| match trunk.config.users {
             true => of_user(&called, query.ruri_host),
-            false => pinned.or(trunk.config.cell.as_ref()),
+            false => pinned.or(trunk.config.cell.as_ref()).map(|cell| of_trunk(Some(cell))),
         });
-        of_target.or(pinned)
+        of_target.unwrap_or_else(|| of_trunk(pinned))
     }
 
     /// Whether a request in a cell is for a user who lives in another one.
@@ -236,8 +288,14 @@ impl Table {
             return false;
         };
         let tenant = query.tenant.or(query.scope);
-        let domain = known.domain_called(tenant, &percent_decode(called), query.ruri_host);
-        domain.and_then(|it| fleet.cell_of_tenant(it)).is_some_and(|cell| !fleet.is_in(cell))
+        let called = percent_decode(called);
+        let Some(domain) = known.domain_called(tenant, &called, query.ruri_host) else {
+            return false;
+        };
+        // While a tenant moves, the front may send its phones and their callers to a cell that it has left.
+        let mut served = [query.tenant, query.fronts_tenant].into_iter().flatten();
+        !served.any(|served| served.eq_ignore_ascii_case(domain))
+            && fleet.cell_of_tenant(domain).is_some_and(|cell| !fleet.is_in(cell))
     }
 
     /// The trunk with `through-front` that has the peer of a cell's request, and the index of that peer.

@@ -105,6 +105,7 @@ impl Table {
             emergency,
             names_event: !route.config.matches.events.is_empty(),
             control: route.config.control.clone(),
+            has_former_cell: false,
             tenant: query.target_tenant(),
             gate: group.gate.clone(),
             group_limits: group.limits,

@@ -258,7 +258,7 @@ rows! {
     AttendedTransfer as Transfer => User, attended_transfer, [(NothingRings, &[RingTimeout])];
     Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
     Park as Transfer => User, park, [
-        (Parked, OWN_LIMITS),
+        (Parked, &[Rule::UserLimit, Rule::EachUserLimit]),
         (Parked, &[Count]),
         (NothingRings, &[RingTimeout]),
         (Inside, &[TrunkLimit]),
