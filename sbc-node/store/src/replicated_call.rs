@@ -246,6 +246,7 @@ pub(crate) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
         sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
         moving_seq: leg.moving_seq,
         history: leg.history.as_deref().map(leg_history::to_wire),
+        unproven: leg.is_unproven.then_some(true),
         min_se: leg.min_se,
         ..dialog_out(&leg.dialog)
     }
@@ -275,6 +276,7 @@ pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
         sdp_history: leg.sdp_history.map(sdp_history::history_in),
         moving_seq: leg.moving_seq,
         history: leg.history.map(leg_history::from_wire).map(Box::new),
+        is_unproven: leg.unproven.unwrap_or(false),
         min_se: leg.min_se,
     })
 }
@@ -512,6 +514,7 @@ pub(crate) mod tests {
                 sdp_history,
                 moving_seq,
                 history: moving_seq.map(|seq| leg_history::example(seq.into(), min_se.is_some())),
+                is_unproven: min_se.is_some(),
                 min_se,
             }
         }

@@ -147,6 +147,7 @@ mod tests {
             sdp_history: None,
             moving_seq: None,
             history: None,
+            is_unproven: false,
             min_se: None,
         }
     }

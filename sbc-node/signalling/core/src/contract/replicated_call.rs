@@ -375,6 +375,8 @@ pub struct ReplicatedLeg {
     pub moving_seq: Option<u32>,
     /// `None` before the leg's first transfer, and in records of earlier releases.
     pub history: Option<Box<LegHistory>>,
+    /// The peer was admitted for an emergency call by its IP address alone.
+    pub is_unproven: bool,
 }
 
 /// A negotiated session timer (RFC 4028).

@@ -1,5 +1,6 @@
 //! Phones behind NAT whose registrar does not support Path, and their NAT pings.
 
+use sbc_core::contract::Event;
 use sbc_core::net::{Flow, SendError, Transport};
 use sbc_core::sip::HeaderName;
 
@@ -46,6 +47,20 @@ fn the_registrar_calls_a_rewritten_contact_at_any_node() {
             assert!(!sent.has(HeaderName::Route));
         }
     }
+}
+
+#[test]
+fn the_cdr_of_a_call_to_a_rewritten_contact_names_the_phone() {
+    let mut w = world();
+    w.reload(|setup| setup.interfaces.iter_mut().for_each(|it| it.proxy_cdrs = true));
+    let uri = register(&mut w, PHONE, 1, 600);
+    let sent = w.send(APP1, &Text::request("INVITE", APP1).to(&uri)).one("INVITE>phone");
+    w.reply(&sent, 486);
+    let dialled = w.events.iter().find_map(|event| match event {
+        Event::Cdr(cdr) => Some(cdr.dialled.as_str()),
+        _ => None,
+    });
+    assert_eq!(dialled, Some(CONTACT.trim_matches(['<', '>'])));
 }
 
 #[test]

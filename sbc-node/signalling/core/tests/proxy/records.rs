@@ -1,6 +1,6 @@
 //! The CDRs of calls through the proxy.
 
-use sbc_core::contract::{Cdr, Command, EndCause, EndedBy, Event, Input};
+use sbc_core::contract::{AttemptCause, Cdr, Command, EndCause, EndedBy, Event, Input};
 
 use crate::text::Text;
 use crate::world::{CARRIER, OTHER, PHONE, World, invite};
@@ -79,6 +79,7 @@ fn cancelled_and_refused_calls_are_recorded_but_no_flood_of_strangers() {
     w.reply(&sent, 487);
     let cdr = only_cdr(&mut w);
     assert_eq!((cdr.status, cdr.ended_by, cdr.ringing_ms), (487, EndedBy::Caller, Some(0)));
+    assert_eq!(cdr.attempts[0].cause, Some(AttemptCause::Cancelled));
     w.send(OTHER, &Text::request("INVITE", OTHER)).is("404>other");
     assert_eq!(only_cdr(&mut w).ended_by, EndedBy::Sbc(EndCause::Refused));
     w.send(PHONE, &Text::request("INVITE", PHONE).with("Max-Forwards: 0")).is("483>phone");

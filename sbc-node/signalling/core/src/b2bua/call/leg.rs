@@ -106,6 +106,8 @@ pub(crate) struct Leg {
     pub(crate) trunk: Arc<Trunk>,
     /// The registered user at the far end; `None` for the peer of a trunk.
     pub(crate) user: Option<UserId>,
+    /// The peer was admitted for an emergency call by its IP address alone, so it may cause no other call.
+    pub(crate) is_unproven: bool,
     pub(crate) dialog: InviteDialog,
     /// Changes only by [`Leg::move_to`].
     pub(crate) hop: PeerPath,
@@ -193,6 +195,7 @@ impl Leg {
             group: 0,
             media_security: None,
             history: None,
+            is_unproven: false,
             detour: None,
         }
     }

@@ -54,6 +54,8 @@ pub(crate) struct Sender {
     pub(crate) domain_aliases: Option<Arc<DomainAliases>>,
     /// Set for a phone that an IMS core has registered.
     pub(crate) ims: Option<Arc<ImsCaller>>,
+    /// Only its IP address links the sender to `user`. That suffices for an emergency call, and for nothing else.
+    pub(crate) is_unproven: bool,
 }
 
 impl From<Arc<Trunk>> for Sender {
@@ -66,6 +68,7 @@ impl From<Arc<Trunk>> for Sender {
             caller_id: None,
             domain_aliases: None,
             ims: None,
+            is_unproven: false,
         }
     }
 }

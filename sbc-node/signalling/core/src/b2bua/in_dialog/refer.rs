@@ -248,7 +248,8 @@ impl Bridge<'_> {
             return self.cancel_transfer(cx, side, &pending);
         }
         // An attended transfer calls nobody, so it would not come to the gate.
-        let is_shut_out = way == Initiation::Transfer && referrer.is_shut_out(cx, way);
+        let is_shut_out =
+            way == Initiation::Transfer && (referrer.is_shut_out(cx, way) || from.is_unproven);
         if is_shut_out
             && !self.connects_emergency(cx, (side, &referrer), &pending.request, &referral)
         {

@@ -57,6 +57,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_history: Some(leg.sdp.history_record()),
         moving_seq: leg.dialog.moving_seq().or(unseen_ok(cx, leg, leg.dialog.owed_ack())),
         history: leg.history.clone(),
+        is_unproven: leg.is_unproven,
     }
 }
 
@@ -92,6 +93,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
         group: record.group,
         origin: None,
         history: record.history.clone(),
+        is_unproven: record.is_unproven,
         recovery: FlowRecovery { last_seq: Some(0), ..FlowRecovery::default() },
         ..Leg::new(trunk, dialog, PeerPath { interface, target, flow: None, lost })
     })

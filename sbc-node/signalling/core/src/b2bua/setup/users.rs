@@ -54,18 +54,20 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         cx.env.routing.table().is_emergency_invite(&trunk, message) && is_new_call(message);
     let mut at_core = behind_core(cx, registrar, incoming);
     let has_cores = !registrar.policy().upstream.is_empty();
-    if has_cores && matches!(at_core, None | Some(BehindCore::Unknown)) && is_emergency {
+    let is_unproven =
+        has_cores && is_emergency && matches!(at_core, None | Some(BehindCore::Unknown));
+    if is_unproven {
         at_core = behind_core_at_host(cx, incoming, at_core);
     }
     if let Some(sender) = at_core {
         return match sender {
             BehindCore::Known => {
                 let user = identity::named(incoming.message);
-                Ok(Sender { user, ..trunk.into() })
+                Ok(Sender { user, is_unproven, ..trunk.into() })
             }
             BehindCore::Ims(caller) => {
                 let user = Some(caller.phone.aor.clone());
-                Ok(Sender { user, ims: Some(Arc::new(caller)), ..trunk.into() })
+                Ok(Sender { user, ims: Some(Arc::new(caller)), is_unproven, ..trunk.into() })
             }
             BehindCore::Challenged => Ok(trunk.into()),
             BehindCore::Unknown => Err(Refuse::new(403, "Register First")),
@@ -75,7 +77,7 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         && let Some(user) = emergency_caller_at_host(cx, &incoming.flow, message)
     {
         let caller_id = caller_id_of(cx, &UserId::new(&*user));
-        return Ok(Sender { user: Some(user), caller_id, ..trunk.into() });
+        return Ok(Sender { user: Some(user), caller_id, is_unproven: true, ..trunk.into() });
     }
     let fresh = (now_s, salt);
     let foreign = trunk.config.foreign_callers;

@@ -16,6 +16,7 @@ use crate::proxy::request::Request;
 use crate::proxy::response::{granted, learn, lifetime, without_own_via};
 use crate::proxy::token::Credentials;
 use crate::proxy::{contacts, records};
+use crate::redact;
 use crate::servers::Server;
 use crate::sip::{HeaderName, Message, Method};
 use crate::transaction::ClientId;
@@ -129,16 +130,22 @@ impl Context {
 
     /// Begins the CDR of a call. A stateless route has none, because it does not see the outcome.
     pub(super) fn begin_cdr(&mut self, cx: &mut Cx<'_>) {
-        let Request { message, flow, source: Some(source), options, .. } = &self.request else {
+        let Request { message, flow, source: Some(source), options, routes, .. } = &self.request
+        else {
             return;
         };
         if options.stateless {
             return;
         }
         self.cdr = records::begin(cx, flow, message, source);
-        if let Some(cdr) = &mut self.cdr
-            && let Some(plan) = self.targets.plan()
+        let Some(cdr) = &mut self.cdr else { return };
+        // A registrar calls a phone by our token, which no search for the phone's number would find.
+        if routes.is_for_binding
+            && let Some(phone) = contacts::request_uri(message)
         {
+            cdr.dialled = redact::uri(&phone).into_owned();
+        }
+        if let Some(plan) = self.targets.plan() {
             cdr.billing.route = plan.route.clone();
             cdr.billing.skipped_trunks = plan.skipped.as_slice().into();
             cdr.billing.number = plan.called().into();
@@ -159,13 +166,15 @@ impl Context {
         if let Some(hop) = self.targets.hop(fork.hop) {
             cdr.billing.number = hop.numbers.ruri.as_str().into();
         }
+        let status = failure.map_or(200, Failure::status);
         let cause = match failure {
             Some(Failure::Silent) => Some(AttemptCause::Silent),
             Some(Failure::Timeout) => Some(AttemptCause::NoAnswer),
             Some(Failure::Unsent(_)) => Some(AttemptCause::Unreachable),
+            // The response to our CANCEL says nothing about the target.
+            Some(Failure::Response(_)) if status == 487 => Some(AttemptCause::Cancelled),
             Some(Failure::Response(_) | Failure::Own(_)) | None => None,
         };
-        let status = failure.map_or(200, Failure::status);
         let peer = Some(peer);
         cdr.attempts.truncate(ATTEMPTS_MAX - 1);
         cdr.attempts.push(CdrAttempt { trunk, peer, status, cause, said: None, member: None });

@@ -115,6 +115,17 @@ fn the_cdr_names_a_full_trunk_that_was_skipped_and_the_status_of_the_next_one() 
 }
 
 #[test]
+fn max_duration_ends_no_emergency_call() {
+    let mut settings = Settings::new();
+    settings.calls.max_duration = Some(Duration::from_secs(5));
+    settings.admission.emergency = vec![EMERGENCY.into()];
+    let mut w = settings.begin();
+    let invite = call(&mut w, 1, EMERGENCY, "").unwrap();
+    talk(&mut w, &invite, 20);
+    assert_eq!(w.cdrs[0].duration_ms(), 20_000);
+}
+
+#[test]
 fn fraud_calls_per_minute_and_emergency_calls_pass() {
     let per_minute = FraudProfile { calls_per_minute: critical(3), ..profile("minute") };
     let mut w = world(GuardConfig { fraud: vec![per_minute], ..GuardConfig::default() });

@@ -193,7 +193,7 @@ fn max_duration_of_a_trunk_does_not_count_the_time_of_another_leg() {
 }
 
 #[test]
-fn max_duration_begins_again_at_a_transfer_to_an_emergency_number() {
+fn max_duration_ends_no_call_that_is_transferred_to_an_emergency_number() {
     for (emergency, is_cut) in [("101", false), ("112", true)] {
         let mut settings = hoster();
         settings.pbx.max_duration = Some(Duration::from_secs(60));
@@ -205,9 +205,7 @@ fn max_duration_begins_again_at_a_transfer_to_an_emergency_number() {
         A100.refers(&mut c.h.w, &invite, "sip:101@a.example");
         c.wait_s(1);
         c.takes(A101, &caller);
-        c.wait_s(50);
+        c.wait_s(61);
         assert_eq!(!c.got(Who::A, &caller, "BYE").is_empty(), is_cut, "{}", c.h.w.ladder);
-        c.wait_s(11);
-        assert!(!c.got(Who::A, &caller, "BYE").is_empty());
     }
 }

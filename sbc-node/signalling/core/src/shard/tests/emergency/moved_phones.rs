@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::super::basic::{SDP_A, sdp};
 use super::super::hoster::{ANONYMOUS, last_status};
 use super::super::world::Who;
 use super::stage::{ORDINARY, Stage};
@@ -65,6 +66,25 @@ fn an_emergency_number_gives_no_right_to_replace_a_dialog() {
         s.headers = "Replaces: other;to-tag=a;from-tag=b\n";
         s.caller_calls(EMERGENCY);
         assert_eq!(last_status(&s.w, Who::B), Some(status), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_phone_that_is_known_only_by_its_host_cannot_transfer_its_emergency_call() {
+    for (mode, state, is_refused) in [
+        (Mode::ImsPhone, State::NewPort, true),
+        (Mode::CachedPhone, State::NewPort, true),
+        (Mode::DirectoryPhone, State::DirectoryDown, true),
+        (Mode::CachedPhone, State::Healthy, false),
+    ] {
+        let mut s = Stage::new(mode, state);
+        s.caller_calls(EMERGENCY);
+        let invite = s.carriers_invite().unwrap();
+        s.w.answer(Who::A, &invite, 200, "centre", &sdp(SDP_A));
+        let ok = s.w.all(Who::B).pop().unwrap();
+        s.sends_in_dialog(&ok, "ACK", 0, "");
+        s.sends_in_dialog(&ok, "REFER", 1, &format!("Refer-To: <{ORDINARY}>\n"));
+        assert_eq!(last_status(&s.w, Who::B) == Some(403), is_refused, "{mode:?}\n{}", s.w.ladder);
     }
 }
 

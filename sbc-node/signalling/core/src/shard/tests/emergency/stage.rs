@@ -103,6 +103,22 @@ impl Stage {
         }
     }
 
+    /// The caller sends a request in the dialog of `ok`, with a CSeq that is `later` than that of its INVITE.
+    pub(super) fn sends_in_dialog(&mut self, ok: &Message, method: &str, later: u32, rest: &str) {
+        let text = format!(
+            "{method} {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={};rport\nMax-Forwards: 70\n\
+             From: {}\nTo: {}\nCall-ID: {}\nCSeq: {} {method}\nContact: <sip:bob@{1}>\n{rest}",
+            ok.contact().unwrap().unwrap().uri_str,
+            self.flow.remote,
+            self.w.branch(),
+            ok.header(HeaderName::From).unwrap(),
+            ok.header(HeaderName::To).unwrap(),
+            ok.call_id().unwrap(),
+            ok.cseq().unwrap().number + later,
+        );
+        self.w.input(Input::Message { flow: self.flow, data: wire_form(&text).into() });
+    }
+
     /// The stranger uses the caller's name, but has neither its address nor its password.
     pub(super) fn stranger_calls(&mut self, uri: &str) {
         self.headers = "Resource-Priority: esnet.0\n";
