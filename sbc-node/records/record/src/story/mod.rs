@@ -224,7 +224,9 @@ pub fn unheard_sides(record: &ShownCall, stream: &Stream) -> Vec<Side> {
     let mut unheard: Vec<Side> =
         Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
     let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
-    if record.duration_ms < expected_after_ms {
+    // The counters of the time before a takeover may have been lost with their node.
+    let may_lack_counters = unheard.len() > 1 && !record.takeovers.is_empty();
+    if record.duration_ms < expected_after_ms || may_lack_counters {
         return Vec::new();
     }
     unheard.retain(|side| !stream.sent_by(*side).receive_only);
@@ -233,7 +235,13 @@ pub fn unheard_sides(record: &ShownCall, stream: &Stream) -> Vec<Side> {
 
 /// Whether the audio from `side` is missing, as in a call with one-way audio.
 pub fn lacks_audio(record: &ShownCall, side: Side) -> bool {
-    record.media.first().is_some_and(|audio| unheard_sides(record, audio).contains(&side))
+    audio_stream(record).is_some_and(|audio| unheard_sides(record, audio).contains(&side))
+}
+
+/// The stream with the audio of a call. Only audio has a MOS, and video may come before it in the SDP.
+fn audio_stream(record: &ShownCall) -> Option<&Stream> {
+    let scored = record.media.iter().find(|stream| stream.a.mos.or(stream.b.mos).is_some());
+    scored.or(record.media.first())
 }
 
 /// A sentence for each trunk of the route that was not tried.

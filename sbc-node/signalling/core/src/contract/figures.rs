@@ -52,12 +52,18 @@ impl Cdr {
 
     /// Whether the audio of the caller, and of the called side, is [missing](LegAudio::Missing).
     fn missing_audio(&self) -> [bool; 2] {
+        // Only audio has a MOS, and video may come before it in the SDP.
+        let scored = self.media.iter().find(|it| it.a.quality.or(it.b.quality).is_some());
         // A caller that waits in a queue has nobody to talk to.
-        let (Some(stream), Some(_)) = (self.media.first(), self.leg_to_trunk()) else {
+        let (Some(stream), Some(_)) = (scored.or(self.media.first()), self.leg_to_trunk()) else {
             return [false; 2];
         };
         let sides = [&stream.a, &stream.b];
         let is_silent = sides.iter().all(|side| side.packets == 0);
+        // The counters of the time before a takeover may have been lost with their node.
+        if is_silent && !self.billing.takeovers.is_empty() {
+            return [false; 2];
+        }
         let expected_after_ms = if is_silent { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
         let is_expected = self.duration_ms() >= expected_after_ms;
         sides.map(|side| is_expected && side.packets == 0 && !side.is_receive_only)

@@ -325,6 +325,18 @@ pub struct LegHistory {
     pub connected_ms: u64,
     /// Set if its party has joined the conversation as the agent of a queue.
     pub assignment: Option<AgentAssignment>,
+    /// Set if the SBC has called its party on a trunk.
+    pub outbound: Option<OutboundLeg>,
+}
+
+/// The terms of a call to a trunk. They hold for as long as that leg is up, whoever is connected with it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutboundLeg {
+    /// The called number, by which the leg counts in the limits by prefix.
+    pub number: Box<str>,
+    /// The `max-duration` of the trunk of the user that pays for the leg.
+    pub payer_limit_ms: Option<u64>,
+    pub is_emergency: bool,
 }
 
 /// An agent, and the queue whose caller it serves.

@@ -7,7 +7,7 @@ use sbc_base::cidr::is_private;
 use super::Finding;
 use crate::record::{Media, Side, Stream};
 use crate::shown::ShownCall;
-use crate::story::{lacks_audio, side_place, span, unheard_sides};
+use crate::story::{audio_stream, lacks_audio, side_place, span, unheard_sides};
 
 /// Above these, people complain about the audio.
 const LOSS_PERCENT: u64 = 3;
@@ -33,7 +33,7 @@ pub fn has_bad_audio(record: &ShownCall, side: Side) -> bool {
 
 /// One-way audio, or no audio at all.
 pub(super) fn side_is_silent(record: &ShownCall) -> Option<Finding> {
-    let stream = record.media.first()?;
+    let stream = audio_stream(record)?;
     let unheard = unheard_sides(record, stream);
     let kind = if unheard.len() > 1 { "no-audio" } else { "one-way-audio" };
     let (unrelayed, silent): (Vec<Side>, Vec<Side>) =
@@ -124,7 +124,7 @@ fn wrong_address(record: &ShownCall, side: Side) -> Option<(String, &'static str
 
 /// The audio of each side that has sent enough to be judged.
 fn judged(record: &ShownCall) -> impl Iterator<Item = (Side, &Media)> {
-    let streams = record.media.iter().take(1);
+    let streams = audio_stream(record).into_iter();
     let sent = streams.flat_map(|stream| Side::BOTH.map(|side| (side, stream.sent_by(side))));
     sent.filter(|(_, audio)| audio.expected() >= PACKETS_MIN)
 }

@@ -327,6 +327,25 @@ mod tests {
     }
 
     #[test]
+    fn the_audio_is_judged_and_not_the_video_before_it() {
+        let kind = |video: Value, audio: Value| {
+            finding(&record(json!({ "media": [video, audio] }))).map(|found| found.kind)
+        };
+        let (sent, heard) = (json!({ "packets": 900 }), json!({ "packets": 900, "mos": 4.4 }));
+        assert_eq!(kind(json!({ "a": sent }), json!({ "a": heard, "b": heard })), None);
+        assert_eq!(
+            kind(json!({ "a": sent, "b": sent }), json!({ "a": heard })),
+            Some("one-way-audio")
+        );
+    }
+
+    #[test]
+    fn counters_that_a_takeover_may_have_lost_are_no_missing_audio() {
+        let call = json!({ "media": [{}], "takeovers": ["2026-12-21T10:00:01.000Z"] });
+        assert_eq!(finding(&record(call)), None);
+    }
+
+    #[test]
     fn a_call_that_was_too_short_for_audio_has_no_finding() {
         let kind = |duration_ms: u64, a: Value, b: Value| {
             let call = json!({ "duration_ms": duration_ms, "media": [{ "a": a, "b": b }] });

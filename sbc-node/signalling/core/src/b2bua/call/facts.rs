@@ -441,6 +441,8 @@ fn name_of(leg: &Leg) -> Option<Box<str>> {
 pub(crate) struct FraudEntry {
     pub(crate) user: Box<str>,
     pub(crate) number: Box<str>,
-    /// The time of the call before an attended transfer.
+    /// The time of the call before its last transfer.
     pub(crate) talked: Duration,
+    /// The leg that was called. The entry follows it through transfers.
+    pub(crate) side: crate::media::Side,
 }

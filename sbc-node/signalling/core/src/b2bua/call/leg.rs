@@ -200,6 +200,11 @@ impl Leg {
         }
     }
 
+    /// The terms that the leg has brought from an earlier call, in which the SBC called it on a trunk.
+    pub(crate) fn outbound(&self) -> Option<&crate::contract::OutboundLeg> {
+        self.history.as_ref()?.outbound.as_ref()
+    }
+
     /// Whether the peer is, or was, reached by a connection that it opened.
     pub(crate) fn by_connection(&self) -> bool {
         self.hop.lost.is_some() || self.connection().is_some()

@@ -343,6 +343,7 @@ fn restored_call(
     let mut call = Call::new(key, ShardHint(record.shard_hash), phase, a, facts);
     call.replica = Replica::restored(record.revision);
     call.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
+    call.admitted(permission::count_transferee(cx, &call.a));
     call
 }
 

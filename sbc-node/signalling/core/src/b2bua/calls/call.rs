@@ -240,15 +240,25 @@ impl Call {
     /// The call no longer counts for any limit or fraud profile.
     pub(super) fn release_limits(&mut self, cx: &Cx<'_>) {
         self.permits.clear();
-        for FraudEntry { user, number, talked } in self.take_fraud_entries(cx) {
-            let Some(guard) = &cx.env.config.guard else { break };
-            guard.call_ended(cx.now, &user, &number, talked);
+        for side in Side::BOTH {
+            self.take_fraud_entries(cx, side).iter().for_each(|entry| entry.end(cx));
         }
     }
 
-    /// Takes the entries in the fraud profiles, with the time that the call has lasted.
-    pub(super) fn take_fraud_entries(&mut self, cx: &Cx<'_>) -> SmallVec<[FraudEntry; 1]> {
-        let mut entries = std::mem::take(&mut self.fraud_entries);
+    /// Continues the entries in the fraud profiles of a leg that a transfer has brought to `side`.
+    pub(super) fn keep_fraud_entries(&mut self, side: Side, entries: SmallVec<[FraudEntry; 1]>) {
+        self.fraud_entries.extend(entries.into_iter().map(|entry| FraudEntry { side, ..entry }));
+    }
+
+    /// Takes a leg's entries in the fraud profiles, with the time that the call has lasted.
+    pub(super) fn take_fraud_entries(
+        &mut self,
+        cx: &Cx<'_>,
+        side: Side,
+    ) -> SmallVec<[FraudEntry; 1]> {
+        let (mut entries, others): (SmallVec<[FraudEntry; 1]>, _) =
+            self.fraud_entries.drain(..).partition(|entry| entry.side == side);
+        self.fraud_entries = others;
         let until_ms = self.facts.billed_until_ms(cx.unix_ms());
         for entry in &mut entries {
             let talked = self.facts.answered_ms().map_or(0, |at| until_ms.saturating_sub(at));

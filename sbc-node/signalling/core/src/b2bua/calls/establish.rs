@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::call::Call;
+use super::outbound::duration_limit;
 use crate::b2bua::call::{
     Answered, Awaited, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup,
 };
@@ -11,8 +12,6 @@ use crate::b2bua::restore::{answer_record, leg_record, unseen_ok};
 use crate::contract::{Record, ReplicatedLeg, StoreId};
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
-use crate::routing::called;
-use crate::sip::UriRef;
 
 impl Call {
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
@@ -143,32 +142,16 @@ impl Established {
         a: &Leg,
         facts: &mut Facts,
     ) {
-        let Some(limit) = duration_limit(cx, facts, [a, &self.b]) else { return };
+        cx.disarm(&mut self.duration);
+        let Some(limit) = duration_limit(cx, facts, [a, &self.b]) else {
+            return facts.duration_limited(None);
+        };
         let now_ms = cx.unix_ms();
         let ends_by_ms = later_by(facts.answered_ms().unwrap_or(now_ms), limit);
         facts.duration_limited(Some(ends_by_ms));
         let left = Duration::from_millis(ends_by_ms.saturating_sub(now_ms));
-        cx.disarm(&mut self.duration);
         self.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
     }
-}
-
-/// The longest time of a call from its answer. The limits of the node and of a leg's trunk cover the leg's
-/// whole dialog, so the time before a transfer counts too, such as the wait in a queue. A call to an
-/// emergency number has no limit.
-fn duration_limit(cx: &Cx<'_>, facts: &Facts, legs: [&Leg; 2]) -> Option<Duration> {
-    let left_for = |leg: &Leg| {
-        let limits = [leg.trunk.config.max_duration, cx.env.config.calls.max_duration];
-        let limit = limits.into_iter().flatten().min()?;
-        let Some(history) = &leg.history else { return Some(limit) };
-        Some(limit.saturating_sub(Duration::from_millis(history.connected_ms)))
-    };
-    let limit = legs.into_iter().filter_map(left_for).min()?;
-    let table = cx.env.routing.table();
-    let is_emergency = table.is_emergency(&facts.billing().number)
-        || UriRef::parse(facts.dialled())
-            .is_ok_and(|uri| table.is_emergency_from(&legs[0].trunk, called(uri)));
-    (!is_emergency).then_some(limit)
 }
 
 fn later_by(unix_ms: u64, time: Duration) -> u64 {

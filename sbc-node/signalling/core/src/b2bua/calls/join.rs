@@ -18,14 +18,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use super::call::Call;
 use super::transfer::{HandedOver, Moving};
 use super::{CallTable, visit};
 use crate::b2bua::call::{
-    CallKey, Claim, Established, Facts, FarCall, FormerSession, FraudEntry, JoinOffer, Leg, Phase,
-    Revision, Taker, Transfer, TransferTarget, reordered, slot,
+    CallKey, Claim, Established, Facts, FarCall, FormerSession, JoinOffer, Leg, Phase, Revision,
+    Taker, Transfer, TransferTarget, reordered, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::{Cx, Purpose, new_call_id};
@@ -58,7 +57,6 @@ struct Target {
     moving: Moving,
     dialled: Box<str>,
     billing: Billing,
-    fraud_entries: SmallVec<[FraudEntry; 1]>,
     recording: Option<RecordPolicy>,
     ended_ms: u64,
     /// A component watches the dialog.
@@ -135,7 +133,7 @@ impl CallTable {
         let Some(HandedOver { mut moving, recording, record }) = handed.flatten() else {
             return release(cx, by, target);
         };
-        let Target { moving: mut far, dialled, billing, fraud_entries, .. } = target;
+        let Target { moving: mut far, dialled, billing, .. } = target;
         let transferee = moving.leg.dialog.local_tag.clone();
         let watched = target.is_watched.then(|| far.leg.dialog.local_tag.clone());
         let (dialled, billing) = of_wait.unwrap_or((dialled, billing));
@@ -162,10 +160,11 @@ impl CallTable {
         let phase = Phase::Up(Box::new(Established::new(Box::new(b))));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |_, key| Call::new(key, hint, phase, a, facts)) else {
-            return;
+            return moving.fraud_entries.iter().chain(&far.fraud_entries).for_each(|it| it.end(cx));
         };
         self.with(cx, key, |call, cx| {
-            call.account().fraud_entries.extend(fraud_entries);
+            call.keep_fraud_entries(Side::A, moving.fraud_entries);
+            call.keep_fraud_entries(Side::B, far.fraud_entries);
             call.party_joined(Side::A, moving.identity);
             call.party_joined(Side::B, far.identity);
             let policies = recording.iter().map(|live| &live.policy).chain(&target.recording);
@@ -215,19 +214,17 @@ impl Call {
         let ended_ms = cx.unix_ms();
         let recording = self.recordings.live().map(|recording| recording.policy.clone());
         // Nobody pays for calling a target that has made the consultation call itself.
-        let (dialled, billing, fraud_entries) = if side == Side::B {
-            let (dialled, billing) = self.leave_place().unwrap_or_else(|| self.continued());
-            (dialled, billing, self.take_fraud_entries(cx))
+        let (dialled, billing) = if side == Side::B {
+            self.leave_place().unwrap_or_else(|| self.continued())
         } else {
-            (wire::uri_of(&self.a.dialog.remote).into(), Billing::default(), SmallVec::new())
+            (wire::uri_of(&self.a.dialog.remote).into(), Billing::default())
         };
         let HandedOver { mut moving, record, .. } = self.hand_over(cx, Some(ended_ms), false)?;
         let tag = moving.leg.dialog.local_tag.clone();
         let is_watched = cx.env.watches.has_leg(&tag);
         cx.env.dialogs.ended(&tag);
         moving.leg.detour = Some(cx.env.node.moved_dialogs.enter(tag, shard));
-        let target =
-            Target { moving, dialled, billing, fraud_entries, recording, ended_ms, is_watched };
+        let target = Target { moving, dialled, billing, recording, ended_ms, is_watched };
         Some((Box::new(target), record))
     }
 
@@ -282,6 +279,7 @@ impl Call {
         let caller = permission::count_payer(cx, billing, &up.b, &billing.number);
         let picker = permission::count_picker(cx, self.facts.billing(), &up.b);
         self.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
+        self.admitted(permission::count_transferee(cx, &self.a));
         cx.env.stats.attempts += 1;
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
@@ -322,10 +320,7 @@ fn release(cx: &mut Cx<'_>, by: CallKey, mut target: Target) {
     if let Some((out, bye)) = agent.begin(cx, Method::Bye, MAX_FORWARDS, None) {
         agent.send(cx, bye, out.finish(), Purpose::Stray, None);
     }
-    let Some(guard) = &cx.env.config.guard else { return };
-    for FraudEntry { user, number, talked } in target.fraud_entries {
-        guard.call_ended(cx.now, &user, &number, talked);
-    }
+    target.moving.end_fraud_entries(cx);
 }
 
 /// Leads the requests of a leg to the shard of another node's call, if its tag does not.

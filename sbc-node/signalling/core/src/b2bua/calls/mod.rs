@@ -18,6 +18,7 @@ mod first_media;
 mod follow_up;
 mod hand_over;
 mod join;
+mod outbound;
 mod pickup;
 mod queues;
 mod reports;

@@ -30,7 +30,7 @@ use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::setup::answered::write_supported;
 use crate::b2bua::setup::pickup;
 use crate::b2bua::view::CallView;
-use crate::b2bua::waiting::held::{dialled_by, held_call};
+use crate::b2bua::waiting::held::held_call;
 use crate::b2bua::waiting::ringing::{longest_ringing, parked_in, ringing_fork};
 use crate::contract::{
     AgentAssignment, EndCause, EndedBy, LegHistory, PickupClaim, PickupMessage, PickupStep,
@@ -113,31 +113,16 @@ impl CallTable {
         let names = (shown.unwrap_or(&leg.dialog.local).into(), call.is_private(side));
         let held = call.key;
         let assignment = call.assignment(side);
-        let dialled = dialled_by(cx, call, &claim.query);
         let begun = self.with(cx, held, |call, cx| {
             call.may_be_controlled(cx)?;
             call.bridge().connect_held(cx, side)
         });
         let key = begun.and_then(Result::ok).and_then(|()| self.target_of(held)).ok_or(480u16)?;
-        // The user's own call stays in the limits and fraud profiles of its number.
-        let entries = dialled.as_ref().and_then(|_| {
-            self.with(cx, held, |call, cx| {
-                let kept = call.account().fraud_entries.clone();
-                (kept, call.take_fraud_entries(cx))
-            })
-        });
-        let (kept, continued) = entries.unwrap_or_default();
-        let lines = cx.users.lines.entry(key).or_default();
-        lines.predecessors.push(holder);
-        lines.dialled = dialled;
-        let result = self.with(cx, key, |call, cx| {
-            connect(call, cx, reply_to, claim, names, assignment)?;
-            call.account().fraud_entries.extend(continued);
-            Ok(())
-        });
+        cx.users.lines.entry(key).or_default().predecessors.push(holder);
+        let result =
+            self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, names, assignment));
         let result = result.unwrap_or(Err(PickupStep::GONE));
         if result.is_err() {
-            self.with(cx, held, |call, _| call.account().fraud_entries.extend(kept));
             self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
         }
         result
@@ -188,7 +173,7 @@ fn connect(
 ) -> Result<(), u16> {
     let mut picker = Picker::new(cx, call.view(), claim, caller).ok_or(503u16)?;
     if assignment.is_some() {
-        picker.leg.history = Some(Box::new(LegHistory { connected_ms: 0, assignment }));
+        picker.leg.history = Some(Box::new(LegHistory { assignment, ..LegHistory::default() }));
     }
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
     plan.check(cx).map_err(|failure| failure.status)?;
@@ -222,9 +207,8 @@ fn connect(
     call.admitted(cx.env.routing.carry_on(cx.now, &b.trunk));
     if claim.query.is_for_held_call() {
         // The user owns this call as its transferor, and must not count twice.
-        let dialled = cx.users.lines.get(&call.key()).and_then(|lines| lines.dialled.as_deref());
         let user = call.facts.billing().user.as_deref();
-        call.admitted(permission::count(cx, user, dialled.unwrap_or_default()));
+        call.admitted(permission::count(cx, user, ""));
         call.party_joined(Side::B, ConnectedIdentity { private: is_private, ..<_>::default() });
     } else {
         call.facts.picked_up();

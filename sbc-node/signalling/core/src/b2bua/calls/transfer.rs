@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::call::Call;
-use super::{CallTable, visit};
+use super::{CallTable, outbound, visit};
 use crate::b2bua::call::{
-    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Initiation,
-    JoinOffer, Leg, Peer, Phase, QueueStay, Recording, Redirections, Referred, Setup, Stage, Step,
-    Taker, TargetKind, TransferTarget,
+    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, FraudEntry,
+    Initiation, JoinOffer, Leg, Peer, Phase, QueueStay, Recording, Redirections, Referred, Setup,
+    Stage, Step, Taker, TargetKind, TransferTarget,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -44,6 +45,14 @@ pub(super) struct Moving {
     pub(super) ours: Option<Bytes>,
     pub(super) identity: ConnectedIdentity,
     pub(super) streams: Vec<ReplicatedStreamSide>,
+    pub(super) fraud_entries: SmallVec<[FraudEntry; 1]>,
+}
+
+impl Moving {
+    /// Ends the leg's entries in the fraud profiles, because no call takes it.
+    pub(super) fn end_fraud_entries(&self, cx: &Cx<'_>) {
+        self.fraud_entries.iter().for_each(|entry| entry.end(cx));
+    }
 }
 
 /// The remains of a call that has handed its leg over.
@@ -109,7 +118,7 @@ impl Call {
         }
         let transferee = self.phase.transfer()?.by.other();
         let mut leg = self.view().leg(transferee)?.clone();
-        leg.history = self.history_of(transferee, target_answered_ms.unwrap_or(cx.unix_ms()));
+        leg.history = self.history_of(cx, transferee, target_answered_ms.unwrap_or(cx.unix_ms()));
         let streams = stream_records(self.view(), cx, self.replica.revision());
         let streams = streams.into_iter().map(|stream| match transferee {
             Side::A => stream.a,
@@ -119,7 +128,7 @@ impl Call {
         identity.private = self.view().is_private(transferee);
         let recording = if is_continued { self.recordings.hand_over(cx, transferee) } else { None };
         let ours = with_own_keys(cx, &leg, self.view().leg(transferee.other())?);
-        let moving = Moving { leg, ours, identity, streams: streams.collect() };
+        let streams = streams.collect();
         self.hear_transfer(cx, transferee.other());
         // The target's trunk bills from its answer, however long the hand-over has waited.
         if let Some(at_ms) = target_answered_ms {
@@ -133,6 +142,8 @@ impl Call {
             confirm(&mut self.bridge());
             None
         };
+        let fraud_entries = self.take_fraud_entries(cx, transferee);
+        let moving = Moving { leg, ours, identity, streams, fraud_entries };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -143,12 +154,22 @@ impl Call {
     }
 
     /// The history that the leg of a side takes into a call that is answered at `next_answered_ms`.
-    fn history_of(&self, side: Side, next_answered_ms: u64) -> Option<Box<LegHistory>> {
+    fn history_of(
+        &self,
+        cx: &Cx<'_>,
+        side: Side,
+        next_answered_ms: u64,
+    ) -> Option<Box<LegHistory>> {
         // The party that inherits a place in a queue does not inherit the time spent there.
         let leg = self.view().leg(side).filter(|leg| !leg.trunk.config.is_waiting_room())?;
         let before_ms = leg.history.as_ref().map_or(0, |history| history.connected_ms);
         let here_ms = next_answered_ms.saturating_sub(self.facts.answered_ms()?);
+        let outbound = match side {
+            Side::A => leg.outbound().cloned(),
+            Side::B => outbound::terms_of_b(cx, &self.facts, [&self.a, leg]),
+        };
         Some(Box::new(LegHistory {
+            outbound,
             connected_ms: before_ms.saturating_add(here_ms),
             assignment: self.view().assignment(side),
         }))
@@ -156,7 +177,7 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, by: CallKey, handed: HandedOver) {
-        let Moving { mut leg, identity, streams, .. } = handed.moving;
+        let Moving { mut leg, identity, streams, fraud_entries, .. } = handed.moving;
         let former = FormerSession::of(&leg);
         cx.env.dialogs.ended(&self.a.dialog.local_tag);
         // The peer keeps its ports, and learns about the target's media by the re-INVITE below.
@@ -168,7 +189,13 @@ impl Call {
             up.limit_duration(cx, key, &self.a, &mut self.facts);
         }
         let parker = permission::count_parker(cx, self.facts.billing());
-        self.account().permits.extend(parker);
+        let transferee = permission::count_transferee(cx, &self.a);
+        self.admitted(parker.into_iter().chain(transferee));
+        if self.phase.up().is_some() {
+            self.keep_fraud_entries(Side::A, fraud_entries);
+        } else {
+            fraud_entries.iter().for_each(|entry| entry.end(cx));
+        }
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
         self.a.sdp.keep_version_of(&before);
         self.media.let_transferee_hear(cx);
@@ -254,10 +281,13 @@ impl CallTable {
         let answered_ms = self.get(call).and_then(|call| call.facts.answered_ms());
         let mut handed = self.with(cx, by, |by, cx| by.hand_over(cx, answered_ms, true)).flatten();
         let record = handed.as_mut().and_then(|handed| handed.record.take());
-        self.with(cx, call, |call, cx| match handed {
+        self.with(cx, call, |call, cx| match handed.take() {
             Some(handed) => call.connect(cx, by, handed),
             None => end_target(call, cx),
         });
+        if let Some(unconnected) = handed {
+            unconnected.moving.end_fraud_entries(cx);
+        }
         self.write_last(cx, by, record);
     }
 

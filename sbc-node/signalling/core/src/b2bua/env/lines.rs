@@ -25,8 +25,6 @@ pub(crate) struct CallLines {
     pub(crate) holds: [Option<Hold>; 2],
     /// Of sides A and B; set while a re-INVITE without SDP is open, whose ACK may put the call on hold.
     pub(crate) possible_holds: [Option<Hold>; 2],
-    /// The number that the user has dialled for a call which another of its phones has taken since.
-    pub(crate) dialled: Option<Box<str>>,
     pub(crate) reported: Vec<LineUse>,
 }
 

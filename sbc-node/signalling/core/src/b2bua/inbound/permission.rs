@@ -18,6 +18,7 @@ use crate::b2bua::message::ims;
 use crate::consult::{Decision, RedirectTo};
 use crate::contract::Billing;
 use crate::grounds::{Barred, Grounds, LimitReached};
+use crate::media::Side;
 use crate::queues::QueueOutcome;
 use crate::registrar::KnownUsers;
 use crate::routing::{
@@ -206,6 +207,7 @@ pub(crate) fn is_slot(cx: &Cx<'_>, user: &UserId) -> bool {
 /// Like [`count`], for the user that pays for a call with leg `b`. A parked call counts for the domain of the user
 /// that has parked it, but not for that user.
 pub(crate) fn count_payer(cx: &Cx<'_>, billing: &Billing, b: &Leg, number: &str) -> Option<Permit> {
+    let number = b.outbound().map_or(number, |outbound| &outbound.number);
     let mut payer = caller(cx, billing.user.as_deref(), number);
     if billing.transfer_of.is_some()
         && b.trunk.config.is_waiting_room()
@@ -214,6 +216,11 @@ pub(crate) fn count_payer(cx: &Cx<'_>, billing: &Billing, b: &Leg, number: &str)
         payer.counted_in = CountedIn::Domain;
     }
     count_caller(cx, &payer)
+}
+
+/// Counts a leg A in the limits by prefix, if the SBC has called it before a transfer.
+pub(crate) fn count_transferee(cx: &Cx<'_>, a: &Leg) -> Option<Permit> {
+    count(cx, None, &a.outbound()?.number)
 }
 
 /// Like [`count`], for the user that has answered the ring-back of a call that it had parked. The call counts
@@ -253,5 +260,10 @@ pub(crate) fn check_fraud(
         let about = Grounds::of_limit(owner.clone(), found.critical.map(limit));
         return Err(Refuse { cause: Some(RejectCause::Fraud), about, ..Refuse::new(403, "") });
     }
-    Ok(Some(FraudEntry { user: account.into(), number: number.into(), talked: Duration::ZERO }))
+    Ok(Some(FraudEntry {
+        user: account.into(),
+        number: number.into(),
+        talked: Duration::ZERO,
+        side: Side::B,
+    }))
 }

@@ -52,9 +52,22 @@ impl Media {
         if !b.into_iter().chain([a]).any(|leg| leg.sdp.history().was_two_way) {
             self.note_receive_only_sides(&mut stats);
         }
+        if b.is_some() {
+            self.note_unused_streams(&mut stats);
+        }
         self.open = false;
         self.streams.clear();
         stats
+    }
+
+    /// Marks the streams that an SDP has rejected or removed before they had media, such as the audio of a fax.
+    fn note_unused_streams(&self, stats: &mut [StreamStats]) {
+        for (stream, stats) in self.streams.iter().zip(stats) {
+            if !stream.is_running() && stats.a.packets == 0 && stats.b.packets == 0 {
+                stats.a.is_receive_only = true;
+                stats.b.is_receive_only = true;
+            }
+        }
     }
 
     /// Marks the sides from which the SDPs expect no media, so that their silence is not taken for a fault.

@@ -3,7 +3,6 @@
 //! Choosing the next target and sending our INVITE to it is in `targets.rs` and `attempt.rs`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::b2bua::call::{
     BridgedDial, CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg,
@@ -305,7 +304,7 @@ impl Accepted {
     /// Removes the call from the fraud profiles, because it is refused after all.
     pub(crate) fn drop_it(self, cx: &Cx<'_>) {
         if let Some(fraud_entry) = &self.fraud_entry {
-            fraud_entry.withdraw(cx);
+            fraud_entry.end(cx);
         }
     }
 }
@@ -317,10 +316,10 @@ impl Candidate {
 }
 
 impl FraudEntry {
-    /// Removes a call that was not answered from the fraud profiles.
-    pub(super) fn withdraw(&self, cx: &Cx<'_>) {
+    /// Ends the call in the fraud profiles.
+    pub(crate) fn end(&self, cx: &Cx<'_>) {
         if let Some(guard) = &cx.env.config.guard {
-            guard.call_ended(cx.now, &self.user, &self.number, Duration::ZERO);
+            guard.call_ended(cx.now, &self.user, &self.number, self.talked);
         }
     }
 }

@@ -461,7 +461,7 @@ impl Redirections {
         cx: &Cx<'_>,
         account: &mut CallAccount<'_>,
     ) -> Option<Box<str>> {
-        let fraud_entry = account.fraud_entries.pop().inspect(|entry| entry.withdraw(cx));
+        let fraud_entry = account.fraud_entries.pop().inspect(|entry| entry.end(cx));
         self.replaced = self.replaced.take().or(fraud_entry);
         self.replaced.as_ref().map(|fraud_entry| fraud_entry.user.clone())
     }
@@ -474,7 +474,7 @@ impl Redirections {
             account.permits.pop();
         }
         if fraud_entry && let Some(entry) = account.fraud_entries.pop() {
-            entry.withdraw(cx);
+            entry.end(cx);
         }
     }
 }

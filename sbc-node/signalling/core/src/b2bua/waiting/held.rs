@@ -37,14 +37,3 @@ pub(crate) fn held_call<'c>(
     })?;
     Some((call, side))
 }
-
-/// The number of a held call, if the user that takes it is its owner.
-pub(crate) fn dialled_by(cx: &Cx<'_>, call: CallView<'_>, query: &PickupQuery) -> Option<Box<str>> {
-    let billing = call.facts.billing();
-    let line = cx.shared_line(query.picker.aor())?.name;
-    if cx.shared_line(billing.user.as_deref()?)?.name != line {
-        return None;
-    }
-    let first = cx.users.lines.get(&call.key).and_then(|lines| lines.dialled.as_deref());
-    Some(first.unwrap_or(&billing.number).into())
-}

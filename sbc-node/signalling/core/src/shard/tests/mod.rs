@@ -66,6 +66,7 @@ mod numbers;
 mod offers;
 mod one_dialog;
 mod operator;
+mod outbound_legs;
 mod outside_routes;
 mod outsiders;
 mod overtaking;
