@@ -8,6 +8,9 @@ use super::{AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg};
 use crate::media::Mos;
 use crate::routing::TrunkConfig;
 
+/// The age that the kernel relay's counters may have at the end of a call. Only the stored CDR waits for the last ones.
+const KERNEL_LAG_MS: u64 = 5_000;
+
 /// The audio that one side of a call has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LegAudio {
@@ -65,8 +68,12 @@ impl Cdr {
             return [false; 2];
         }
         let expected_after_ms = if is_silent { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
-        let is_expected = self.duration_ms() >= expected_after_ms;
-        sides.map(|side| is_expected && side.packets == 0 && !side.is_receive_only)
+        sides.map(|side| {
+            // A side with a known address enters the kernel before its first packet.
+            let lag_ms = if side.way == "kernel" { KERNEL_LAG_MS } else { 0 };
+            let is_expected = self.duration_ms() >= expected_after_ms + lag_ms;
+            is_expected && side.packets == 0 && !side.is_receive_only
+        })
     }
 
     /// Whether an attempt shows something about its trunk, and not about a queue or an absent agent.

@@ -2,10 +2,10 @@
 
 use super::basic::*;
 use super::world::*;
-use crate::contract::LegAudio;
+use crate::contract::{Cdr, LegAudio};
 
-/// The trunks without audio in a call with these directions in its offer and answer.
-fn missing_after(ms: u64, offered: &str, answered: &str) -> Vec<String> {
+/// The CDR of a call with these directions in its offer and answer.
+fn cdr_after(ms: u64, offered: &str, answered: &str) -> Cdr {
     let mut w = World::new();
     let text = invite_text(&mut w, &sdp(&SDP_A.replace("sendrecv", offered)));
     w.says(Who::A, &text);
@@ -15,8 +15,31 @@ fn missing_after(ms: u64, offered: &str, answered: &str) -> Vec<String> {
     let ok = w.a_confirms();
     w.ms(ms);
     w.a_sends(&ok, "BYE", 102, "");
-    let missing = w.cdrs[0].audio().filter(|(_, audio)| *audio == LegAudio::Missing);
+    w.cdrs.remove(0)
+}
+
+/// The trunks without audio.
+fn missing(cdr: &Cdr) -> Vec<String> {
+    let missing = cdr.audio().filter(|(_, audio)| *audio == LegAudio::Missing);
     missing.map(|(leg, _)| leg.trunk.to_string()).collect()
+}
+
+fn missing_after(ms: u64, offered: &str, answered: &str) -> Vec<String> {
+    missing(&cdr_after(ms, offered, answered))
+}
+
+#[test]
+fn counters_that_the_kernel_or_a_dead_node_may_hold_are_no_missing_audio() {
+    let in_kernel = |ms| {
+        let mut cdr = cdr_after(ms, "sendrecv", "sendrecv");
+        cdr.media[0].a.way = "kernel";
+        missing(&cdr)
+    };
+    assert_eq!(in_kernel(5_000), ["one"]);
+    assert_eq!(in_kernel(9_000), ["pbx", "one"]);
+    let mut moved = cdr_after(5_000, "sendrecv", "sendrecv");
+    moved.billing.takeovers.push(moved.ended_ms);
+    assert_eq!(missing(&moved), [""; 0]);
 }
 
 #[test]
