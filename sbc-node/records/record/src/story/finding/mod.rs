@@ -335,7 +335,7 @@ mod tests {
         assert_eq!(kind(json!({ "a": sent }), json!({ "a": heard, "b": heard })), None);
         assert_eq!(
             kind(json!({ "a": sent, "b": sent }), json!({ "a": heard })),
-            Some("one-way-audio")
+            Some("one-way-audio".to_owned())
         );
     }
 
