@@ -333,15 +333,19 @@ proptest! {
         steps in prop::collection::vec((not_good(), 0..40_usize, -9..9_i64, any::<bool>()), 0..12),
     ) {
         let mut bench = Bench::new(0);
+        let mut has_heard = false;
         for (seen, calls, jump_hours, restarts) in steps {
+            // Bad audio is still audio, so it may end the alarm about missing audio.
+            has_heard |= matches!(seen, Observation::Audio(LegAudio::Heard(_)));
+            let must_stay = |kind: &&AlarmKind| !has_heard || **kind != AlarmKind::NoAudio;
             bench.see(calls, &seen);
             bench.now_ms = bench.now_ms.saturating_add_signed(jump_hours * 3_600_000);
             if restarts {
                 bench.restart();
             }
-            let before = bench.open.len();
+            let before = bench.open.iter().filter(must_stay).count();
             bench.idle(20);
-            prop_assert!(bench.open.len() >= before);
+            prop_assert!(bench.open.iter().filter(must_stay).count() >= before);
         }
     }
 }

@@ -316,6 +316,7 @@ mod tests {
             "dialled": "sip:0049301234@sbc.example.net", "from": "sip:+4930111@pbx.example",
             "dialled_number": "0049301234", "called_number": "+49301234", "route": "outbound",
             "a": { "trunk": "pbx", "peer": "10.0.0.20:5060" },
+            "b": { "trunk": "beta", "peer": "198.51.100.2:5060" },
             "attempts": [
                 { "trunk": "alpha", "peer": null, "status": 503, "failure": "the name a.example does not resolve" },
                 { "trunk": "beta", "peer": "198.51.100.2:5060", "status": 200, "failure": null },
