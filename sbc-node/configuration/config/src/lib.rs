@@ -426,7 +426,7 @@ pub struct NodeConfig {
     /// A reload makes the next version from an edit of the file's shared sections.
     pub apply_edits: bool,
     /// See [`Config::proxy_key_file`].
-    proxy_key_file: Option<PathBuf>,
+    pub proxy_key_file: Option<PathBuf>,
 }
 
 /// `[transport]`: sockets of one shard.

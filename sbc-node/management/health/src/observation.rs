@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy};
-use sbc_core::media::Mos;
+use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy, LegAudio};
 use sbc_core::routing::RejectCause;
 use tokio::sync::mpsc;
 
@@ -36,8 +35,8 @@ pub enum Fate {
 pub enum Observation {
     CallTo(Fate),
     CallFrom(Fate),
-    /// The mean MOS of the audio from the trunk, in a call that has ended.
-    Audio(Mos),
+    /// The audio from the trunk, in a call that has ended.
+    Audio(LegAudio),
 }
 
 /// An observation with the name of its trunk.
@@ -70,13 +69,8 @@ impl Observer {
             }
             return self.attempts(&cdr.attempts, Some(cdr));
         }
-        if let Some(quality) = cdr.media.iter().find_map(|stream| stream.a.quality) {
-            self.send(&cdr.a.trunk, Observation::Audio(quality.mean));
-        }
-        if let Some(leg) = cdr.leg_to_trunk()
-            && let Some(quality) = cdr.media.iter().find_map(|stream| stream.b.quality)
-        {
-            self.send(&leg.trunk, Observation::Audio(quality.mean));
+        for (leg, audio) in cdr.audio() {
+            self.send(&leg.trunk, Observation::Audio(audio));
         }
     }
 
@@ -213,30 +207,11 @@ mod tests {
             member: None,
         });
         Cdr {
-            call: CallId(1),
-            started_ms: 0,
-            ringing_ms: None,
-            answered_ms: None,
             ended_ms: 10,
-            dialled: String::new(),
-            from: String::new(),
-            to: String::new(),
-            from_name: String::new(),
             a: leg("pbx"),
-            b: None,
             attempts: attempts.collect(),
             status: 500,
-            reason: String::new(),
-            ended_by: EndedBy::Callee,
-            end_reason: None,
-            bot: None,
-            codecs: Vec::new(),
-            media: Vec::new(),
-            recordings: Vec::new(),
-            replicated: false,
-            written: Default::default(),
-            billing: Default::default(),
-            refused: None,
+            ..Cdr::new(CallId(1), 0, EndedBy::Callee)
         }
     }
 

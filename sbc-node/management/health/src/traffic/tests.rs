@@ -196,7 +196,11 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
             "calls from it fail: the last 30, the latest: no route",
         ),
         (
-            Observation::Audio(Mos(210)),
+            Observation::Audio(LegAudio::Missing),
+            "calls have no audio from it: 30 of the last 30, the latest: no RTP from it was relayed",
+        ),
+        (
+            Observation::Audio(LegAudio::Heard(Mos(210))),
             "calls have bad audio from it: 30 of the last 30, the latest: MOS 2.10, below 3.50",
         ),
     ];
@@ -206,6 +210,17 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
         bench.idle(11);
         assert_eq!(bench.text(), format!("trunk t: {text}"));
     }
+}
+
+#[test]
+fn the_alarm_about_missing_audio_ends_when_audio_returns() {
+    let mut bench = Bench::new(1);
+    bench.see(10, &Observation::Audio(LegAudio::Missing));
+    bench.idle(11);
+    assert_eq!(bench.open, [AlarmKind::NoAudio]);
+    bench.see(10, &Observation::Audio(LegAudio::Heard(Mos(440))));
+    bench.idle(16);
+    assert_eq!(bench.open, []);
 }
 
 #[test]
@@ -297,7 +312,8 @@ fn not_good() -> impl Strategy<Value = Observation> {
     prop_oneof![
         fate().prop_map(Observation::CallTo),
         fate().prop_map(Observation::CallFrom),
-        (100..350_u16).prop_map(|mos| Observation::Audio(Mos(mos))),
+        (100..350_u16).prop_map(|mos| Observation::Audio(LegAudio::Heard(Mos(mos)))),
+        Just(Observation::Audio(LegAudio::Missing)),
     ]
 }
 
@@ -317,15 +333,19 @@ proptest! {
         steps in prop::collection::vec((not_good(), 0..40_usize, -9..9_i64, any::<bool>()), 0..12),
     ) {
         let mut bench = Bench::new(0);
+        let mut has_heard = false;
         for (seen, calls, jump_hours, restarts) in steps {
+            // Bad audio is still audio, so it may end the alarm about missing audio.
+            has_heard |= matches!(seen, Observation::Audio(LegAudio::Heard(_)));
+            let must_stay = |kind: &&AlarmKind| !has_heard || **kind != AlarmKind::NoAudio;
             bench.see(calls, &seen);
             bench.now_ms = bench.now_ms.saturating_add_signed(jump_hours * 3_600_000);
             if restarts {
                 bench.restart();
             }
-            let before = bench.open.len();
+            let before = bench.open.iter().filter(must_stay).count();
             bench.idle(20);
-            prop_assert!(bench.open.len() >= before);
+            prop_assert!(bench.open.iter().filter(must_stay).count() >= before);
         }
     }
 }

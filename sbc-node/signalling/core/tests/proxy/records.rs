@@ -1,6 +1,6 @@
 //! The CDRs of calls through the proxy.
 
-use sbc_core::contract::{Cdr, Command, EndCause, EndedBy, Event, Input};
+use sbc_core::contract::{AttemptCause, Cdr, Command, EndCause, EndedBy, Event, Input};
 
 use crate::text::Text;
 use crate::world::{CARRIER, OTHER, PHONE, World, invite};
@@ -79,6 +79,7 @@ fn cancelled_and_refused_calls_are_recorded_but_no_flood_of_strangers() {
     w.reply(&sent, 487);
     let cdr = only_cdr(&mut w);
     assert_eq!((cdr.status, cdr.ended_by, cdr.ringing_ms), (487, EndedBy::Caller, Some(0)));
+    assert_eq!(cdr.attempts[0].cause, Some(AttemptCause::Cancelled));
     w.send(OTHER, &Text::request("INVITE", OTHER)).is("404>other");
     assert_eq!(only_cdr(&mut w).ended_by, EndedBy::Sbc(EndCause::Refused));
     w.send(PHONE, &Text::request("INVITE", PHONE).with("Max-Forwards: 0")).is("483>phone");
@@ -113,4 +114,22 @@ fn a_full_table_a_stop_and_a_route_without_record_route_lose_no_record() {
     w.reload(|setup| setup.options().record_route = false);
     w.call(CARRIER, &invite().numbered(3));
     assert_eq!(only_cdr(&mut w).ended_by, NO_BYE);
+}
+
+#[test]
+fn a_call_that_goes_on_after_a_failed_bye_gets_a_record_for_the_rest() {
+    for (talked_ms, status, rest) in
+        [(600_000, 200, vec![600_000]), (600_000, 481, vec![600_000]), (100, 200, vec![])]
+    {
+        let mut w = world();
+        let (caller, callee) = w.call(CARRIER, &invite());
+        w.wait_ms(1_000);
+        let spoilt = w.in_dialog(&caller, "BYE", 2).one("BYE>app1");
+        w.reply(&spoilt, 481);
+        assert_eq!(only_cdr(&mut w).duration_ms(), 1_000);
+        w.wait_ms(talked_ms);
+        let bye = w.in_dialog(&callee, "BYE", 1).one("BYE>carrier");
+        w.reply(&bye, status);
+        assert_eq!(cdrs(&mut w).iter().map(Cdr::duration_ms).collect::<Vec<_>>(), rest);
+    }
 }

@@ -16,6 +16,9 @@ mod target;
 use crate::record::Limit;
 use crate::shown::ShownCall;
 
+pub use audio::has_bad_audio;
+pub use ending::was_dropped;
+
 /// The cause of a failed or bad call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -118,6 +121,16 @@ mod tests {
             "answered": null, "attempts": [], "media": [], "refusal": refusal,
             "hangup": "refused here: reason (route out)",
         }))
+    }
+
+    #[test]
+    fn a_failure_names_the_trunks_that_were_skipped_and_does_not_advise_a_second_trunk() {
+        let mut call = failed(json!({ "status": 503 }));
+        assert!(finding(&call).unwrap().advice.contains("A second trunk"));
+        call["skipped_trunks"] = json!([{ "trunk": "cheap", "state": "full" }]);
+        let Finding { what, advice, .. } = finding(&call).unwrap();
+        let skipped = "Trunk cheap was skipped: it had reached its `max-calls` or `max-cps`.";
+        assert!(what.ends_with(skipped) && !advice.contains("second trunk"), "{what} {advice}");
     }
 
     #[test]
@@ -311,6 +324,25 @@ mod tests {
         let gave_up = json!({ "answered": null, "attempts": [], "media": [] });
         assert_eq!(finding(&record(gave_up)), None, "it rang soon, and the caller gave up");
         assert_eq!(finding(&json!({ "media": [{}], "refusal": "new" })), None);
+    }
+
+    #[test]
+    fn the_audio_is_judged_and_not_the_video_before_it() {
+        let kind = |video: Value, audio: Value| {
+            finding(&record(json!({ "media": [video, audio] }))).map(|found| found.kind)
+        };
+        let (sent, heard) = (json!({ "packets": 900 }), json!({ "packets": 900, "mos": 4.4 }));
+        assert_eq!(kind(json!({ "a": sent }), json!({ "a": heard, "b": heard })), None);
+        assert_eq!(
+            kind(json!({ "a": sent, "b": sent }), json!({ "a": heard })),
+            Some("one-way-audio".to_owned())
+        );
+    }
+
+    #[test]
+    fn counters_that_a_takeover_may_have_lost_are_no_missing_audio() {
+        let call = json!({ "media": [{}], "takeovers": ["2026-12-21T10:00:01.000Z"] });
+        assert_eq!(finding(&record(call)), None);
     }
 
     #[test]

@@ -106,6 +106,8 @@ pub(crate) struct Leg {
     pub(crate) trunk: Arc<Trunk>,
     /// The registered user at the far end; `None` for the peer of a trunk.
     pub(crate) user: Option<UserId>,
+    /// The peer was admitted for an emergency call by its IP address alone, so it may cause no other call.
+    pub(crate) is_unproven: bool,
     pub(crate) dialog: InviteDialog,
     /// Changes only by [`Leg::move_to`].
     pub(crate) hop: PeerPath,
@@ -193,8 +195,14 @@ impl Leg {
             group: 0,
             media_security: None,
             history: None,
+            is_unproven: false,
             detour: None,
         }
+    }
+
+    /// The terms that the leg has brought from an earlier call, in which the SBC called it on a trunk.
+    pub(crate) fn outbound(&self) -> Option<&crate::contract::OutboundLeg> {
+        self.history.as_ref()?.outbound.as_ref()
     }
 
     /// Whether the peer is, or was, reached by a connection that it opened.

@@ -54,18 +54,20 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         cx.env.routing.table().is_emergency_invite(&trunk, message) && is_new_call(message);
     let mut at_core = behind_core(cx, registrar, incoming);
     let has_cores = !registrar.policy().upstream.is_empty();
-    if has_cores && matches!(at_core, None | Some(BehindCore::Unknown)) && is_emergency {
+    let is_unproven =
+        has_cores && is_emergency && matches!(at_core, None | Some(BehindCore::Unknown));
+    if is_unproven {
         at_core = behind_core_at_host(cx, incoming, at_core);
     }
     if let Some(sender) = at_core {
         return match sender {
             BehindCore::Known => {
                 let user = identity::named(incoming.message);
-                Ok(Sender { user, ..trunk.into() })
+                Ok(Sender { user, is_unproven, ..trunk.into() })
             }
             BehindCore::Ims(caller) => {
                 let user = Some(caller.phone.aor.clone());
-                Ok(Sender { user, ims: Some(Arc::new(caller)), ..trunk.into() })
+                Ok(Sender { user, ims: Some(Arc::new(caller)), is_unproven, ..trunk.into() })
             }
             BehindCore::Challenged => Ok(trunk.into()),
             BehindCore::Unknown => Err(Refuse::new(403, "Register First")),
@@ -75,7 +77,7 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         && let Some(user) = emergency_caller_at_host(cx, &incoming.flow, message)
     {
         let caller_id = caller_id_of(cx, &UserId::new(&*user));
-        return Ok(Sender { user: Some(user), caller_id, ..trunk.into() });
+        return Ok(Sender { user: Some(user), caller_id, is_unproven: true, ..trunk.into() });
     }
     let fresh = (now_s, salt);
     let foreign = trunk.config.foreign_callers;
@@ -89,6 +91,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
     ) {
         Ok(access) => {
             refused::challenge_answered(cx, &incoming.flow, message);
+            // Some phones call without a registration.
+            if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| access != Access::Anyone) {
+                guard.note_known_host(cx.now, incoming.flow.remote.ip());
+            }
             let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
             let user = users.and_then(|u| identity::proven(u, &access, message));
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
@@ -108,7 +114,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
                 return Err(answer.into());
             };
             let source = incoming.flow.remote.ip();
-            guard.auth_failed(cx.now, source);
+            if answer.is_locked {
+                return Err(answer.into());
+            }
+            guard.wrong_password(cx.now, &incoming.flow);
             let about = Grounds::of_note(guard.wrong_passwords(source).unwrap_or_default());
             Err(Refuse { about, ..answer.into() })
         }
@@ -146,7 +155,16 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
     // OPTIONS is always accepted: it costs little and reveals nothing.
     let harmless = incoming.message.method() == Some(&Method::Options);
     if !registrar.policy().upstream.is_empty() {
-        let phones = flows.ims_phones(&incoming.flow, cx.now);
+        let mut phones = flows.ims_phones(&incoming.flow, cx.now);
+        // A phone that has registered by UDP sends a large request by TCP (RFC 3261 §18.1.1).
+        if phones.is_empty() && incoming.flow.transport.plain() == Transport::Tcp {
+            let contact = wire::contact(incoming.message).map(|contact| contact.uri_str);
+            phones = flows.ims_phones_at_host(&incoming.flow, cx.now);
+            phones.retain(|phone| {
+                phone.is_by_udp_at(incoming.flow.remote.ip())
+                    && contact.is_some_and(|contact| phone.has_contact(contact))
+            });
+        }
         if !phones.is_empty()
             && let Some(caller) =
                 ImsCaller::of(&phones, incoming.message, identity::is_nameless(incoming.message))

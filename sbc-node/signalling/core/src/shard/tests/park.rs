@@ -106,18 +106,48 @@ fn two_slots() -> Services {
     Services { queues: queues.into(), address_group: 1, ..Services::default() }
 }
 
+fn with_one_call_for(by: CallsBy) -> Centre {
+    let mut settings = hoster();
+    settings.admission.callers.push(CallerLimit {
+        name: "each".into(),
+        by,
+        limits: CallLimits { max_calls: Some(1), max_cps: None },
+        over: OverLimit::Forbidden,
+        retry_after_s: 1,
+    });
+    Centre::begin_with(settings, two_slots())
+}
+
+#[test]
+fn a_parked_call_counts_in_the_limit_of_its_tenant() {
+    for is_moved in [false, true] {
+        let mut c = with_one_call_for(CallsBy::Domain(Vec::new()));
+        assert!(parks(&mut c, A100).1.contains(" 200 "));
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A101, "102"), Some(403));
+    }
+}
+
+#[test]
+fn a_ring_back_counts_for_the_parker_that_has_answered_it() {
+    for is_moved in [false, true] {
+        let mut c = with_one_call_for(CallsBy::User(Vec::new()));
+        let (caller, _) = parks(&mut c, A100);
+        c.wait_s(120);
+        c.takes(A100, &caller);
+        if is_moved {
+            c.moves();
+        }
+        assert_eq!(c.dials(A100, "101"), Some(403));
+    }
+}
+
 #[test]
 fn parked_calls_do_not_count_in_the_limit_of_their_parker() {
     for is_moved in [false, true] {
-        let mut settings = hoster();
-        settings.admission.callers.push(CallerLimit {
-            name: "each".into(),
-            by: CallsBy::User(Vec::new()),
-            limits: CallLimits { max_calls: Some(1), max_cps: None },
-            over: OverLimit::Forbidden,
-            retry_after_s: 1,
-        });
-        let mut c = Centre::begin_with(settings, two_slots());
+        let mut c = with_one_call_for(CallsBy::User(Vec::new()));
         assert!(parks(&mut c, A100).1.contains(" 200 "));
         if is_moved {
             c.moves();
@@ -163,7 +193,7 @@ fn max_duration_of_a_trunk_does_not_count_the_time_of_another_leg() {
 }
 
 #[test]
-fn max_duration_begins_again_at_a_transfer_to_an_emergency_number() {
+fn max_duration_ends_no_call_that_is_transferred_to_an_emergency_number() {
     for (emergency, is_cut) in [("101", false), ("112", true)] {
         let mut settings = hoster();
         settings.pbx.max_duration = Some(Duration::from_secs(60));
@@ -175,9 +205,7 @@ fn max_duration_begins_again_at_a_transfer_to_an_emergency_number() {
         A100.refers(&mut c.h.w, &invite, "sip:101@a.example");
         c.wait_s(1);
         c.takes(A101, &caller);
-        c.wait_s(50);
+        c.wait_s(61);
         assert_eq!(!c.got(Who::A, &caller, "BYE").is_empty(), is_cut, "{}", c.h.w.ladder);
-        c.wait_s(11);
-        assert!(!c.got(Who::A, &caller, "BYE").is_empty());
     }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::super::basic::{SDP_A, sdp};
 use super::super::hoster::{ANONYMOUS, last_status};
 use super::super::world::Who;
-use super::stage::Stage;
+use super::stage::{ORDINARY, Stage};
 use super::{Mode, State};
 use crate::contract::Input;
 use crate::registrar::SpeedDials;
@@ -69,6 +70,25 @@ fn an_emergency_number_gives_no_right_to_replace_a_dialog() {
 }
 
 #[test]
+fn a_phone_that_is_known_only_by_its_host_cannot_transfer_its_emergency_call() {
+    for (mode, state, is_refused) in [
+        (Mode::ImsPhone, State::NewPort, true),
+        (Mode::CachedPhone, State::NewPort, true),
+        (Mode::DirectoryPhone, State::DirectoryDown, true),
+        (Mode::CachedPhone, State::Healthy, false),
+    ] {
+        let mut s = Stage::new(mode, state);
+        s.caller_calls(EMERGENCY);
+        let invite = s.carriers_invite().unwrap();
+        s.w.answer(Who::A, &invite, 200, "centre", &sdp(SDP_A));
+        let ok = s.w.all(Who::B).pop().unwrap();
+        s.sends_in_dialog(&ok, "ACK", 0, "");
+        s.sends_in_dialog(&ok, "REFER", 1, &format!("Refer-To: <{ORDINARY}>\n"));
+        assert_eq!(last_status(&s.w, Who::B) == Some(403), is_refused, "{mode:?}\n{}", s.w.ladder);
+    }
+}
+
+#[test]
 fn no_speed_dial_turns_an_emergency_number_into_an_ordinary_call() {
     for (mode, state) in [
         (Mode::Phone, State::CallerLocked),
@@ -85,5 +105,14 @@ fn no_speed_dial_turns_an_emergency_number_into_an_ordinary_call() {
         s.caller_calls("sip:0112@example.com");
         let invite = s.carriers_invite().unwrap();
         assert_eq!(invite.request_uri().unwrap().user(), Some("112"), "{mode:?}");
+    }
+}
+
+#[test]
+fn rfc3261_18_1_1_an_ordinary_ims_call_by_tcp_needs_a_phone_without_nat() {
+    for (contact, is_reached) in [(None, true), (Some("192.168.1.5:5060"), false)] {
+        let mut s = Stage::with_contact(Mode::ImsPhone, State::NewTransport, contact);
+        s.caller_calls(ORDINARY);
+        assert_eq!(s.is_carrier_reached(), is_reached, "{contact:?}");
     }
 }
