@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::server::{Connection, Server};
 use super::{SERVER, wait_echo};
 use crate::codecs::LONG;
+use crate::codecs::ear::has_tone;
 use crate::codecs::lines::{CALLEE_HZ, CALLER_HZ, MUSIC_HZ, RINGING_HZ};
 use crate::codecs::softphone::Softphone;
 
@@ -198,10 +199,18 @@ fn ring(person: &mut Softphone) {
     person.respond("180 Ringing");
 }
 
+/// A phone may hear the other before its own re-INVITE has come, so both answer until both hear.
 fn talk(caller: &mut Softphone, person: &mut Softphone) {
-    std::thread::scope(|scope| {
-        scope.spawn(|| caller.follow_until_it_hears(CALLEE_HZ));
-        person.follow_until_it_hears(CALLER_HZ);
+    let mut phones = [(caller, CALLEE_HZ), (person, CALLER_HZ)]
+        .map(|(phone, hz)| (phone.handset.frames().len(), phone, hz));
+    wait_for("audio in both directions", LONG, || {
+        let mut both_hear = true;
+        for (from, phone, hz) in &mut phones {
+            phone.handset.assert_sound();
+            phone.answer_any_invite();
+            both_hear &= has_tone(&phone.handset.frames()[*from..], *hz);
+        }
+        both_hear.then_some(())
     });
 }
 

@@ -117,10 +117,15 @@ impl Softphone {
         while !has_tone(&self.handset.frames()[from..], hz) {
             self.handset.assert_sound();
             assert!(Instant::now() < end, "no {hz} Hz at {}", self.sip.address);
-            if let Some(invite) = self.receive().filter(|message| message.starts_with("INVITE ")) {
-                (self.invite, self.sbc) = (invite, self.source);
-                self.answer();
-            }
+            self.answer_any_invite();
+        }
+    }
+
+    /// Answers a re-INVITE, if one comes within 20 ms.
+    pub(crate) fn answer_any_invite(&mut self) {
+        if let Some(invite) = self.receive().filter(|message| message.starts_with("INVITE ")) {
+            (self.invite, self.sbc) = (invite, self.source);
+            self.answer();
         }
     }
 
