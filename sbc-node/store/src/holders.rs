@@ -1,7 +1,7 @@
 //! The holders of the floating addresses. The shards look them up for each datagram.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -77,14 +77,15 @@ impl Holders {
         self.places.store(Arc::new(places));
         let elsewhere = self.elsewhere.lock();
         elsewhere.set(groups.into_iter().collect());
-        elsewhere.set_members(handle.read(member_addresses));
+        elsewhere.set_members(handle.read(|tables| {
+            tables.nodes().filter_map(|(_, node)| member_ip(&node.address)).collect()
+        }));
     }
 }
 
-/// The addresses of the members that have joined by an address and not by a name.
-fn member_addresses(tables: &Tables) -> Vec<IpAddr> {
-    let sockets = tables.nodes().filter_map(|(_, node)| node.address.parse().ok());
-    sockets.map(|socket: std::net::SocketAddr| socket.ip().to_canonical()).collect()
+/// The IP address in the cluster address of a member; `None` if the member has joined by a name.
+fn member_ip(address: &str) -> Option<IpAddr> {
+    address.parse().ok().map(|socket: SocketAddr| socket.ip().to_canonical())
 }
 
 /// The holder of each floating address, as node `id` sees it.
@@ -101,4 +102,20 @@ pub fn places(tables: &Tables, id: NodeId) -> Places {
 fn groups_of_others(tables: &Tables, id: NodeId) -> BTreeSet<u32> {
     let others = tables.addresses().filter(|(_, row)| row.holder.is_some_and(|h| h != id));
     others.map(|(_, row)| row.group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_known_by_the_canonical_form_of_its_ip_address() {
+        for (address, ip) in [
+            ("10.0.0.7:7000", "10.0.0.7"),
+            ("[::ffff:10.0.0.7]:7000", "10.0.0.7"),
+            ("[2001:db8::7]:7000", "2001:db8::7"),
+        ] {
+            assert_eq!(member_ip(address), Some(ip.parse().unwrap()));
+        }
+    }
 }

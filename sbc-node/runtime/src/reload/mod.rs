@@ -1,6 +1,7 @@
 //! Reloads the node's file. `prepare.rs` builds and activates what it says.
 
 mod cluster;
+mod handover;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -105,6 +106,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 
 impl Component for Reloader {
     fn start(self: Arc<Self>) {
+        tokio::spawn(supervised("handovers of trunks", Arc::clone(&self).end_handovers()));
         if let Some(cluster) = self.loader.cluster.clone() {
             tokio::spawn(supervised("reloads", self.follow_requests(cluster)));
         }

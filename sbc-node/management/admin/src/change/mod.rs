@@ -271,14 +271,8 @@ impl Attempts<'_> {
             let missing = trial.config.missing_members().into_iter();
             change.notes.extend(missing.map(|warning| format!("warning: {}", warning.message)));
         }
-        if !self.options.accept_losses && losses == [UNFINISHED] {
-            change.refusal = format!(
-                "{UNFINISHED}: repeat the command (--accept-losses goes on without the replay)"
-            );
-        } else if !self.options.accept_losses && !losses.is_empty() {
-            let losses = losses.join("; ");
-            change.refusal =
-                format!("calls would be lost (--accept-losses permits that): {losses}");
+        if !self.options.accept_losses && !losses.is_empty() {
+            change.refusal = refusal_for(&losses);
         }
         change.changes = std::mem::take(&mut trial.changes);
         Ok((change, Some(trial)))
@@ -374,5 +368,27 @@ impl Attempts<'_> {
         let versions = self.cluster.versions.read();
         let confirm_by_ms = versions.unconfirmed().map_or(0, |waiting| waiting.deadline_ms);
         pb::ConfigChange { version, nodes, confirm_by_ms, ..change }
+    }
+}
+
+/// The reason why a change with these losses is refused.
+fn refusal_for(losses: &[String]) -> String {
+    if losses == [UNFINISHED] {
+        format!("{UNFINISHED}: repeat the command (--accept-losses goes on without the replay)")
+    } else {
+        format!("calls would be lost (--accept-losses permits that): {}", losses.join("; "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_replay_alone_is_not_called_a_loss() {
+        let losses = [UNFINISHED.to_owned(), "112 has no route".to_owned()];
+        assert!(refusal_for(&losses[..1]).starts_with(&format!("{UNFINISHED}: repeat")));
+        let refusal = refusal_for(&losses);
+        assert!(refusal.starts_with("calls would be lost") && refusal.ends_with("no route"));
     }
 }

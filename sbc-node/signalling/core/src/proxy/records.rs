@@ -260,14 +260,21 @@ fn resume(
             && (is_accepted || sender_of(request, cdr) != cdr.ended_by)
     });
     if !has_gone_on {
+        // An accepted BYE confirms the end.
+        if is_accepted && request.method() == Some(&Method::Bye) {
+            cx.answered.unconfirmed.remove(dialog);
+        }
         return Vec::new();
     }
     let mut cdrs = cx.answered.unconfirmed.remove(dialog);
     for cdr in &mut cdrs {
         cdr.call = CallId(cx.txn.ids().rng().next_u64());
-        cdr.started_ms = cdr.ended_ms;
+        // The first CDR has billed the whole of its last second.
+        let billed_until_ms = cdr.answered_ms.unwrap_or(cdr.ended_ms) + cdr.billable_s() * 1_000;
+        cdr.started_ms = billed_until_ms;
         cdr.ringing_ms = None;
-        cdr.answered_ms = Some(cdr.ended_ms);
+        cdr.answered_ms = Some(billed_until_ms);
+        cdr.ended_ms = billed_until_ms;
         cdr.ended_by = EndedBy::Sbc(EndCause::NoBye);
         cdr.end_reason = None;
         cx.outbox.outputs.push_back(Output::Event(Event::Answered(Box::new(cdr.clone()))));

@@ -99,7 +99,8 @@ pub(super) fn judge(
     let strangers_guard = guard.as_ref().filter(|_| trunk.is_none());
     let under_ban = strangers_guard.and_then(|guard| {
         let is_emergency = || work(cx, flow, false, message) == Work::Emergency;
-        guard.request_under_ban(cx.now, flow, message, is_emergency)
+        let is_proxied = source.as_ref().is_some_and(|it| it.config.is_open_proxy());
+        guard.request_under_ban(cx.now, flow, message, is_proxied, is_emergency)
     });
     if let Some(Verdict::Drop(_)) = under_ban {
         return Admission::Drop;

@@ -132,3 +132,30 @@ fn a_call_that_goes_on_after_a_failed_bye_gets_a_record_for_the_rest() {
         assert_eq!(cdrs(&mut w).iter().map(Cdr::duration_ms).collect::<Vec<_>>(), rest);
     }
 }
+
+#[test]
+fn the_two_records_of_a_call_bill_no_second_twice() {
+    let mut w = world();
+    let (caller, callee) = w.call(CARRIER, &invite());
+    w.wait_ms(1_200);
+    let spoilt = w.in_dialog(&caller, "BYE", 2).one("BYE>app1");
+    w.reply(&spoilt, 481);
+    w.wait_ms(60_300);
+    let bye = w.in_dialog(&callee, "BYE", 1).one("BYE>carrier");
+    w.reply(&bye, 200);
+    assert_eq!(cdrs(&mut w).iter().map(Cdr::billable_s).collect::<Vec<_>>(), [2, 60]);
+}
+
+#[test]
+fn an_accepted_bye_after_a_failed_one_ends_the_call_for_good() {
+    let mut w = world();
+    let (caller, callee) = w.call(CARRIER, &invite());
+    for (cseq, status) in [(2, 481), (3, 200)] {
+        let bye = w.in_dialog(&caller, "BYE", cseq).one("BYE>app1");
+        w.reply(&bye, status);
+    }
+    w.wait_ms(60_000);
+    let late = w.in_dialog(&callee, "BYE", 1).one("BYE>carrier");
+    w.reply(&late, 481);
+    assert_eq!(cdrs(&mut w).len(), 1);
+}

@@ -166,11 +166,13 @@ impl Bans {
         nets.iter().filter(|net| self.take(net, false, false)).count()
     }
 
-    /// The ban that `addr` is under, if any. The allow list wins.
+    /// The ban that `addr` is under, if any. The allow list wins. A manual ban goes before the automatic ban of a
+    /// smaller network, which has exceptions.
     pub fn find(&self, now: Instant, addr: IpAddr) -> Option<&Ban> {
-        let (_, ban) = self.bans.find(addr)?;
-        let over = ban.until.is_some_and(|until| until <= now);
-        if over || self.is_allowed(addr) { None } else { Some(ban) }
+        let bans = self.bans.containing(addr).map(|(_, ban)| ban);
+        let in_force = bans.filter(|ban| ban.until.is_none_or(|until| now < until));
+        let ban = in_force.min_by_key(|ban| ban.reason != BanReason::Manual)?;
+        if self.is_allowed(addr) { None } else { Some(ban) }
     }
 
     /// Removes at most `max` expired bans. If more have expired, the deadline stays in the past.

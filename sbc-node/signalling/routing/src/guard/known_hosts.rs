@@ -8,7 +8,7 @@
 //! 2. After parsing, [`Guard::request_under_ban`] passes only the requests that an emergency call needs.
 //!
 //! The ban must go on stopping a guesser of passwords. Credentials pass freely only for a login that has been
-//! accepted on the same flow. All others of the address share a small budget, and only in emergency calls.
+//! accepted on the same flow. All others of the address share a small budget, and only in calls.
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
@@ -80,7 +80,10 @@ impl Guard {
     pub fn note_known_host(&self, now: Instant, source: IpAddr) {
         let is_new = self.stripe(source).hosts.add(now, self.counted_addr(source));
         // Another node may have accepted the login, and this one has had the ban first.
-        if is_new && let Some(ban) = self.find(now, source).filter(|ban| self.is_partial(now, ban))
+        if is_new
+            && self.banned.load(Ordering::Relaxed) > 0
+            && let Some(ban) = self.find(now, source)
+            && self.is_partial(now, &ban)
         {
             self.change(|front| front.bans.note_partial(ban.net));
         }
@@ -88,9 +91,12 @@ impl Guard {
 
     /// Whether a ban lets emergency calls pass, and must therefore stay out of the kernel.
     pub fn is_partial(&self, now: Instant, ban: &Ban) -> bool {
-        let address = ban.net.addr();
-        ban.reason != BanReason::Manual
-            && self.stripe(address).hosts.get(now, self.counted_addr(address)).is_some()
+        self.is_partial_for(now, ban.reason, ban.net.addr())
+    }
+
+    fn is_partial_for(&self, now: Instant, reason: BanReason, source: IpAddr) -> bool {
+        reason != BanReason::Manual
+            && self.stripe(source).hosts.get(now, self.counted_addr(source)).is_some()
     }
 
     /// Whether a message may be parsed although its source has an automatic ban.
@@ -106,28 +112,36 @@ impl Guard {
     }
 
     /// The decision on a request from a source with a partial ban; `None` for any other source. `is_emergency`
-    /// tells whether the request begins an emergency call, or asks for its dial tone.
+    /// tells whether the request begins an emergency call, or asks for its dial tone. `is_proxied` says that a server
+    /// behind the proxy gets the request, and may check a password even inside a call.
     pub fn request_under_ban(
         &self,
         now: Instant,
         flow: &Flow,
         request: &Message,
+        is_proxied: bool,
         is_emergency: impl FnOnce() -> bool,
     ) -> Option<Verdict> {
         if self.banned.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let ban = self.find(now, flow.remote.ip()).filter(|ban| self.is_partial(now, ban))?;
+        let source = flow.remote.ip();
+        let reason = self.front().bans.find(now, source)?.reason;
+        // Like `passes_ban`, this asks about the source: the ban may be for a larger network.
+        if !self.is_partial_for(now, reason, source) {
+            return None;
+        }
         let passes = if request.method() == Some(&Method::Register) {
             // A phone whose registration has ended may refuse to dial, and cannot be called back.
             self.is_proven(now, flow, request)
-        } else if is_part_of_call(request) {
+        } else if matches!(request.method(), Some(Method::Ack | Method::Cancel)) {
             true
+        } else if is_in_call(request) {
+            !is_proxied || self.may_authenticate(now, flow, request)
         } else {
             is_emergency() && self.may_authenticate(now, flow, request)
         };
-        let verdict =
-            if passes { Verdict::Pass } else { Verdict::Drop(Reason::Banned(ban.reason)) };
+        let verdict = if passes { Verdict::Pass } else { Verdict::Drop(Reason::Banned(reason)) };
         self.counts.count(&verdict);
         Some(verdict)
     }
@@ -158,10 +172,9 @@ fn has_credentials(request: &Message) -> bool {
     credential_lines(request).next().is_some()
 }
 
-/// Whether a request continues or ends a call. The SBC checks no password in these.
-fn is_part_of_call(request: &Message) -> bool {
+/// Whether a request is inside the dialog of a call. The B2BUA checks no password in these.
+fn is_in_call(request: &Message) -> bool {
     match request.method() {
-        Some(Method::Ack | Method::Cancel) => true,
         Some(Method::Subscribe | Method::Publish | Method::Message) | None => false,
         Some(_) => request.to_tag().is_some(),
     }

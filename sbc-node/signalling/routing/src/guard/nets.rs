@@ -49,12 +49,14 @@ impl<T> Nets<T> {
 
     /// The longest network that contains `addr`.
     pub(super) fn find(&self, addr: IpAddr) -> Option<(Cidr, &T)> {
-        if self.map.is_empty() {
-            return None;
-        }
+        self.containing(addr).next()
+    }
+
+    /// The networks that contain `addr`, the longest first.
+    pub(super) fn containing(&self, addr: IpAddr) -> impl Iterator<Item = (Cidr, &T)> {
         let addr = addr.to_canonical();
         let lens = if addr.is_ipv4() { &self.lens_v4 } else { &self.lens_v6 };
-        lens.iter().find_map(|&len| {
+        lens.iter().filter_map(move |&len| {
             let net = Cidr::new(addr, len);
             self.map.get(&net).map(|value| (net, value))
         })

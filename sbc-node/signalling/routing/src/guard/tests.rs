@@ -307,3 +307,56 @@ fn a_list_of_bans_that_ends_is_taken_out_in_pieces() {
     guard.tick(t0 + Duration::from_secs(1));
     assert_eq!((guard.banned(), changes.load(Ordering::Relaxed)), (0, 4));
 }
+
+/// A guard that knows `office` by a login, and has banned `net` for guessing.
+fn with_banned_office(now: Instant, office: &Flow, net: &str) -> Guard {
+    let guard = Guard::new(config(), now);
+    guard.note_known_host(now, office.remote.ip());
+    guard.ban(ban_of(net, BanReason::Dictionary)).unwrap();
+    guard
+}
+
+fn ban_of(net: &str, reason: BanReason) -> Ban {
+    Ban { net: net.parse().unwrap(), reason, by: "test".into(), until: None, shared: false }
+}
+
+/// A request with the credentials of a login that no registrar has accepted.
+fn guess(method: &str, to_params: &str) -> crate::sip::Message {
+    let text = format!(
+        "{method} sip:b@example.com SIP/2.0\r\nVia: SIP/2.0/UDP 192.0.2.1;branch=z9hG4bK1\r\n\
+         From: <sip:a@example.com>;tag=1\r\nTo: <sip:b@example.com>{to_params}\r\nCall-ID: 1\r\n\
+         CSeq: 1 {method}\r\nMax-Forwards: 70\r\nAuthorization: Digest username=\"a\"\r\n\r\n"
+    );
+    crate::sip::parse(text.into(), &crate::sip::Limits::default()).unwrap()
+}
+
+#[test]
+fn a_manual_ban_of_a_network_overrides_the_partial_ban_of_an_office_in_it() {
+    let (t0, office) = (Instant::now(), flow("192.0.2.1:5060"));
+    let guard = with_banned_office(t0, &office, "192.0.2.1");
+    assert_eq!(guard.datagram(t0, &office), Verdict::Pass);
+    guard.ban(ban_of("192.0.2.0/24", BanReason::Manual)).unwrap();
+    assert_eq!(guard.datagram(t0, &office), Verdict::Drop(Reason::Banned(BanReason::Manual)));
+}
+
+#[test]
+fn the_automatic_ban_of_a_larger_network_stops_the_guesses_of_an_office_in_it() {
+    let (t0, office) = (Instant::now(), flow("[2001:db8:0:7::1]:5060"));
+    let guard = with_banned_office(t0, &office, "2001:db8::/48");
+    let verdict = guard.request_under_ban(t0, &office, &guess("REGISTER", ""), false, || false);
+    assert_eq!(verdict, Some(Verdict::Drop(Reason::Banned(BanReason::Dictionary))));
+}
+
+#[test]
+fn a_partial_ban_limits_the_guesses_inside_a_call_through_the_proxy() {
+    let (t0, office) = (Instant::now(), flow("192.0.2.1:5060"));
+    for (method, is_proxied, expected) in
+        [("INFO", true, 10), ("ACK", true, 50), ("INFO", false, 50)]
+    {
+        let guard = with_banned_office(t0, &office, "192.0.2.1");
+        let request = guess(method, ";tag=2");
+        let verdicts =
+            (0..50).map(|_| guard.request_under_ban(t0, &office, &request, is_proxied, || false));
+        assert_eq!(verdicts.filter(|it| *it == Some(Verdict::Pass)).count(), expected, "{method}");
+    }
+}

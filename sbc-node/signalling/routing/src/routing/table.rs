@@ -8,6 +8,7 @@
 mod cells;
 mod front_sources;
 mod fronted_names;
+mod handover;
 mod hops;
 mod index;
 mod limits;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use cells::FrontIndex;
+use handover::Handovers;
 use hashbrown::{HashMap, HashSet};
 use index::RouteIndex;
 use sbc_base::cidr::Cidr;
@@ -259,16 +261,18 @@ pub struct Table {
     /// Used in the cell of a fleet.
     front_sources: front_sources::FrontSources,
     fronted_names: Arc<fronted_names::FrontedNames>,
+    handovers: Handovers,
 }
 
 impl Table {
     /// Compiles a configuration. Counters, health and ids are taken over from `previous` by name.
     /// `previous` does not change before [`Table::succeed`].
     pub fn build(
-        config: RoutingConfig,
+        mut config: RoutingConfig,
         previous: Option<&Table>,
         now: Instant,
     ) -> Result<Table, Vec<BuildError>> {
+        let handovers = previous.map(|p| Handovers::apply(&mut config, p, now)).unwrap_or_default();
         let mut table = Table {
             trunks: previous.map_or_else(Vec::new, |p| p.trunks.iter().map(|_| None).collect()),
             trunk_names: HashMap::new(),
@@ -299,6 +303,7 @@ impl Table {
             front: None,
             front_sources: Default::default(),
             fronted_names: previous.map_or_else(Arc::default, |p| p.fronted_names.clone()),
+            handovers,
         };
         let callers = previous.map(|p| &p.callers);
         table.callers = Callers::new(config.admission.callers, callers, &table.sharing);

@@ -212,3 +212,32 @@ fn the_front_checks_a_tls_peer_against_the_name_that_its_cell_has_called() {
         }
     }
 }
+
+#[test]
+fn a_trunk_with_limits_moves_to_another_cell_and_back_without_a_lost_call() {
+    let group = "[[group]]\nname = \"all\"\ntrunks = [\"carrier\"]\nmax-calls = 40\n";
+    let in_cell = |name: &str| {
+        let shared = with_carrier(&format!("cell = \"{name}\"\nmax-calls = 40\nmax-cps = 100"));
+        shared.replace("target = \"carrier\"", "target = \"all\"") + group
+    };
+    let mut lab = Lab::new(&in_cell("a"));
+    for shared in [in_cell("b"), in_cell("a")] {
+        for node in [1, 2, FRONT] {
+            // Any further version keeps the former share too.
+            for _ in 0..2 {
+                reload(&mut lab, node, &shared);
+                lab.call(PBX, NUMBERS, CARRIER);
+                lab.call(CARRIER, NUMBERS, PBX);
+            }
+        }
+    }
+    let share = |lab: &Lab| {
+        let table = lab.nodes[2].core.routing().table();
+        let limits = table.trunk_by_name("carrier").unwrap().config.limits;
+        (limits.max_calls, table.handover_end().is_some())
+    };
+    assert_eq!(share(&lab), (Some(40), true));
+    lab.now = lab.nodes[2].core.routing().table().handover_end().unwrap();
+    reload(&mut lab, 2, &in_cell("a"));
+    assert_eq!(share(&lab), (Some(0), false));
+}
