@@ -2,6 +2,7 @@
 
 mod cluster;
 mod edit;
+mod handover;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -117,6 +118,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 
 impl Component for Reloader {
     fn start(self: Arc<Self>) {
+        tokio::spawn(supervised("handovers of trunks", Arc::clone(&self).end_handovers()));
         if let Some(cluster) = self.loader.cluster.clone() {
             if self.loader.running.load().config.node.apply_edits {
                 tokio::spawn(Arc::clone(&self).apply_edit_at_start(Arc::clone(&cluster)));
