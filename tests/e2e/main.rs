@@ -62,6 +62,7 @@ mod rebind;
 mod recording;
 mod released;
 mod replay;
+mod route_check;
 mod sealed;
 mod shared;
 mod shared_lines;

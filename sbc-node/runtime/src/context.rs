@@ -44,6 +44,7 @@ use crate::queues::Queues;
 use crate::recordings::Recordings;
 use crate::reload::Reloader;
 use crate::replication::Replication;
+use crate::route_check::RouteCheck;
 use crate::switches::Switches;
 use crate::texts::WaitingTexts;
 use crate::users::Users;
@@ -113,6 +114,7 @@ pub struct Context {
     pub changes: Arc<ChangeQueue>,
     pub reloader: Arc<Reloader>,
     pub agreement: Arc<Agreement>,
+    pub route_check: Arc<RouteCheck>,
     pub cdr_finder: Arc<CdrFinder>,
     pub audit: Arc<AuditLog>,
     pub monitor: Arc<Monitor>,
@@ -156,6 +158,7 @@ impl Context {
             changes: node.get()?,
             reloader: node.get()?,
             agreement: node.get()?,
+            route_check: node.get()?,
             cdr_finder: node.get()?,
             audit: node.get()?,
             monitor: node.get()?,

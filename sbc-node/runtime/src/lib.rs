@@ -48,6 +48,7 @@ pub mod reload;
 pub mod replication;
 mod resources;
 pub mod room;
+pub mod route_check;
 pub mod services;
 pub mod sources;
 mod standby;

@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 
 use hashbrown::HashSet;
 use sbc_config::Config;
+use sbc_config::route_check::{Findings, check_new_users};
 use sbc_core::names::{NameTaken, Names, Role, is_held};
 use sbc_lists::users::Row;
 use sbc_store::journal::{Origin, Step, Subject};
@@ -17,13 +18,19 @@ fn names_in(config: &Config) -> Names<'_> {
     registrar.map(|it| Names::of(&it.users, it.policy.tenants)).unwrap_or_default()
 }
 
-/// Checks users that are added, or take the place of those with their names. Blocks.
-pub(crate) fn check_users(running: &Running, rows: &[Row]) -> Result<(), NameTaken> {
+/// Checks users that are added, or take the place of those with their names. Returns the findings of
+/// the routing check for their new names. Blocks.
+pub(crate) fn check_users(running: &Running, rows: &[Row]) -> Result<Findings, NameTaken> {
     let Some(source) = running.config.users.as_ref().filter(|_| !rows.is_empty()) else {
-        return Ok(());
+        return Ok(Findings::default());
     };
     let new = source.users_of(rows);
-    names_in(&running.config).check_new(&new, |key| new.get(key).is_none(), &running.core.routing)
+    names_in(&running.config).check_new(
+        &new,
+        |key| new.get(key).is_none(),
+        &running.core.routing,
+    )?;
+    Ok(check_new_users(&running.config, &running.core.routing, &new))
 }
 
 /// Checks the users, groups, queues and slots of a new configuration against each other, the users of the

@@ -3,7 +3,7 @@
 use sbc_runtime::{
     Assembly, agreement, audit, cdr_search, cdrs, certificates, connections, guard, history,
     interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replication,
-    room, services, switches, users, versions,
+    room, route_check, services, switches, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -81,6 +81,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     #[cfg(feature = "full")]
     real("XCAP", sbc_xcap::assemble),
     real("users", users::assemble),
+    real("routing check", route_check::assemble),
     real("agreement", agreement::assemble),
     real("search of CDRs", cdr_search::assemble),
     real("audit", audit::assemble),

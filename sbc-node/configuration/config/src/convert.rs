@@ -250,6 +250,7 @@ fn file_config(
         mistakes: Vec::new(),
         empty_prefixes: Vec::new(),
         mentioned,
+        route_lines: file.route.iter().map(|route| cx.at(&route.span(), "")).collect(),
         unlisted_users,
         unrouted_agents,
         peer_names: Arc::default(),

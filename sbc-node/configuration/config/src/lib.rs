@@ -55,6 +55,7 @@ mod reader;
 mod recording;
 mod registrar;
 mod route;
+pub mod route_check;
 mod rule;
 mod schedule;
 pub mod schema;
@@ -216,6 +217,8 @@ pub struct Config {
     empty_prefixes: Vec<String>,
     /// Names and own addresses, for the warnings of `check`.
     pub mentioned: Mentioned,
+    /// The place of each route, without a message.
+    route_lines: Vec<Problem>,
     unlisted_users: queues::UnlistedUsers,
     unrouted_agents: queues::UnroutedAgents,
     /// The names that views show in place of the addresses of bots, centres and queues.

@@ -20,6 +20,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
+use super::route_check::{self, Scope};
 use super::{Config, Problem, raw};
 
 /// The time that all names together may take.
@@ -135,6 +136,7 @@ fn addresses(cx: &Context<'_>, file: &raw::File) -> Vec<(Problem, IpAddr)> {
 /// its cloud would not move. Blocks for up to some seconds, because it asks name servers.
 pub fn warnings(config: &Config) -> Vec<Problem> {
     let mut warnings = config.mentioned.doubts.clone();
+    warnings.extend(route_check::check(config, None, Scope::Everything).located(config));
     warnings.extend(missing_addresses(&config.mentioned));
     warnings.extend(ignored_arp(&config.mentioned, Path::new(dmi::FOLDER)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

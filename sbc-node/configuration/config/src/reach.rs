@@ -1,7 +1,8 @@
 //! Finds routes that no call reaches, and interfaces without the media ports that calls need.
 //!
 //! A route is compared with each single route before it. So a final `reject` for all calls is no
-//! mistake, unless one route before it already takes everything.
+//! mistake, unless one route before it already takes everything. These are certain mistakes, which
+//! `check` refuses. `route_check/` warns of the calls that miss their aim in the whole table.
 
 use hashbrown::HashMap;
 use sbc_core::net::Mode;

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use sbc_config as config;
-use sbc_config::Problem;
+use sbc_config::route_check::Scope;
+use sbc_config::{Document, Problem};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::config_server::Config;
 use sbc_runtime::Context;
@@ -12,8 +13,9 @@ use sbc_runtime::audit::ChangeOutcome;
 use sbc_runtime::users::add_shared;
 use tonic::Status;
 
-use crate::convert;
+use crate::blocking::off_thread;
 use crate::service::service;
+use crate::{convert, route_check};
 
 service! {
     Config {
@@ -79,11 +81,27 @@ async fn check(
     request: pb::CheckConfigRequest,
 ) -> Result<pb::CheckConfigReply, Status> {
     let pb::CheckConfigRequest { path, toml } = request;
-    let config = load(&context, path, toml).await?;
-    let warnings = config.as_ref().map(config::Config::missing_members).unwrap_or_default();
-    let problems = convert::problems(&config.map_or_else(|p| p, |config| config.mistakes));
-    let warnings = convert::problems(&warnings);
+    let (problems, warnings) = match load(&context, path, toml).await? {
+        Ok(config) => {
+            off_thread(move || Ok((config.mistakes.clone(), warnings(&context, &config)))).await?
+        }
+        Err(problems) => (problems, Vec::new()),
+    };
+    let (problems, warnings) = (convert::problems(&problems), convert::problems(&warnings));
     Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems, warnings })
+}
+
+/// The warnings for a configuration together with the cluster's users and numbers. Blocks.
+fn warnings(context: &Context, config: &config::Config) -> Vec<Problem> {
+    let rows = context.running.load().core.routing.rows().clone();
+    let findings = config::route_check::check(config, Some(&rows), Scope::Everything);
+    let mut warnings = config.missing_members();
+    // The lines of the cluster's document are not those of the file that was sent.
+    warnings.extend(findings.located(config).into_iter().map(|warning| match warning.document {
+        Document::File => warning,
+        _ => Problem::general(warning.message),
+    }));
+    warnings
 }
 
 async fn diff(
@@ -98,6 +116,8 @@ async fn diff(
             let changes = config::diff(&running.config, &new);
             reply.changes = changes.iter().map(ToString::to_string).collect();
             let mistakes = new.new_mistakes(&running.config);
+            let checked = Arc::new(new.clone());
+            reply.warnings = route_check::of_config(running, checked, Scope::Everything).await;
             if replay && mistakes.is_empty() {
                 reply.replay = Some(super::replay::replay_file(&context, new).await);
             }
@@ -119,6 +139,7 @@ async fn reload(
     if request.cluster && context.cluster.as_ref().is_some_and(|cluster| cluster.is_witness) {
         return Err(crate::access::refused_by_witness());
     }
+    let base = context.running.load_full();
     let outcome = context.reloader.reload().await;
     outcome.log();
     let (applied, changes) = (outcome.applied, outcome.changes);
@@ -136,5 +157,6 @@ async fn reload(
     if request.cluster && applied {
         nodes.extend(context.reloader.reload_others().await);
     }
-    Ok(pb::ReloadConfigReply { applied, problems, changes, nodes })
+    let warnings = if applied { route_check::of_reload(&context, base).await } else { Vec::new() };
+    Ok(pb::ReloadConfigReply { applied, problems, changes, nodes, warnings })
 }

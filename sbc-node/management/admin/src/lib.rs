@@ -39,6 +39,7 @@ mod queues;
 mod reach;
 mod registrations;
 mod replay;
+mod route_check;
 mod routes;
 pub mod server;
 mod service;

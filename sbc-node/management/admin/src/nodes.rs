@@ -100,6 +100,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         config_loaded_ms: running.loaded_ms,
         config_path: running.path.display().to_string(),
         alarms: alarms.collect(),
+        routing_warnings: context.route_check.warnings(),
         kernel_way: kernel.way.to_owned(),
         kernel_reason: match kernel.obstacle {
             Some(obstacle) => {

@@ -25,6 +25,7 @@ use crate::blocking::off_thread;
 use crate::outcome::incomplete;
 use crate::paging::page;
 use crate::reach::{self, Sharing};
+use crate::route_check;
 use crate::service::{Replies, service};
 use crate::tenant::{self, NumberRule, Tenant};
 
@@ -300,7 +301,7 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
     let mut change = begin(&context, format!("{verb} user {name}"));
     context.users.edit_users(edit, &mut change).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, create, "a user was changed by an operator");
-    Ok(pb::PutUserReply {})
+    Ok(pb::PutUserReply { warnings: route_check::of_users(&change) })
 }
 
 async fn import(
@@ -351,12 +352,14 @@ async fn make_import(
     };
     let count = |users: usize| u32::try_from(users).unwrap_or(u32::MAX);
     let existing = count(total - added - replaced.unwrap_or(0));
+    let warnings = route_check::of_users(change);
     let change = change.id().unwrap_or_default().to_owned();
     Ok(pb::ImportUsersReply {
         added: count(added),
         existing,
         replaced: replaced.map(count),
         change,
+        warnings,
     })
 }
 
@@ -418,7 +421,7 @@ async fn change(
     let mut change = begin(&context, format!("change user {name}"));
     context.users.replace_users(vec![row], &mut change).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was changed by an operator");
-    Ok(pb::PutUserReply {})
+    Ok(pb::PutUserReply { warnings: route_check::of_users(&change) })
 }
 
 fn row_of(source: &Source, user: pb::PutUserRequest) -> Row {

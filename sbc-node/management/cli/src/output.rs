@@ -80,6 +80,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     for alarm in &status.alarms {
         println!("  ALARM         {alarm}");
     }
+    for warning in &status.routing_warnings {
+        println!("  routing       warning: {warning}");
+    }
     println!();
     let mut rows = table(&["interface", "realm", "transport", "listen", "advertise", ""]);
     for l in &status.listeners {
@@ -87,6 +90,11 @@ pub(super) fn status(status: &pb::StatusReply) {
         rows.add_row([&l.interface, &l.realm, &l.transport, &l.local, &l.advertise, retired]);
     }
     rows.print();
+}
+
+/// Prints the warnings of the routing check for a change.
+pub(crate) fn warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
 fn print_load(load: &pb::NodeLoad) {

@@ -9,7 +9,10 @@ use super::{Failure, output};
 pub(super) fn report(json: bool, reply: &pb::ReloadConfigReply) -> Done {
     match json {
         true => output::json(reply)?,
-        false => reply.nodes.iter().for_each(print),
+        false => {
+            reply.nodes.iter().for_each(print);
+            output::warnings(&reply.warnings);
+        }
     }
     let failed = reply.nodes.iter().filter(|node| !node.applied);
     let failed: Vec<&str> = failed.map(|node| node.node.as_str()).collect();

@@ -290,7 +290,10 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
             verdict(json, &reply, reply.ok, &reply.problems, &name)?;
             if !json {
                 for warning in &reply.warnings {
-                    eprintln!("warning: line {}: {}", warning.line, warning.message);
+                    match warning.line {
+                        0 => eprintln!("warning: {}", warning.message),
+                        line => eprintln!("warning: line {line}: {}", warning.message),
+                    }
                 }
                 println!("ok");
             }
@@ -311,6 +314,7 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
             verdict(json, &reply, reply.ok, &reply.problems, &name)?;
             if !json {
                 output::changes(&reply.changes);
+                output::warnings(&reply.warnings);
                 if let Some(report) = &reply.replay
                     && !(reply.changes.is_empty() && report.differences.is_empty())
                 {
@@ -332,6 +336,7 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
             }
             if !json {
                 output::changes(&reply.changes);
+                output::warnings(&reply.warnings);
             }
             Ok(())
         }

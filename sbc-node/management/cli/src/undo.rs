@@ -43,6 +43,7 @@ pub(super) fn print(reply: &pb::UndoReply, dry_run: bool) {
         }
     }
     reply.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    crate::output::warnings(&reply.warnings);
 }
 
 fn failure(status: Status) -> Failure {

@@ -448,7 +448,10 @@ fn phrase(settings: &pb::UserSettings) -> String {
 
 async fn put(client: &mut UsersClient<Channel>, row: Row, create: bool, json: bool) -> Done {
     let reply = client.put(request(row, create)).await?;
-    show_change(json, &reply, |_| println!("{}", if create { "added" } else { "changed" }))
+    show_change(json, &reply, |reply| {
+        println!("{}", if create { "added" } else { "changed" });
+        crate::output::warnings(&reply.warnings);
+    })
 }
 
 fn refused(why: &impl ToString) -> Failure {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use sbc_cluster::{Command, RowWrite, Tables, VERSIONS};
+use sbc_config::route_check::Findings;
 use sbc_lists::users as file;
 use sbc_lists::users::{EditError, Row};
 use sbc_policy::users::SharedUser;
@@ -22,11 +23,17 @@ pub struct UserChange {
     pub(super) dry_run: bool,
     /// The value that the item of the one user must still have; empty for no item.
     expected: Option<Arc<[u8]>>,
+    pub(super) findings: Findings,
 }
 
 impl UserChange {
     pub fn dry_run() -> UserChange {
         UserChange { dry_run: true, ..UserChange::default() }
+    }
+
+    /// The new names and aliases that calls do not reach.
+    pub fn findings(&self) -> &Findings {
+        &self.findings
     }
 
     /// Its id in the journal, once it has changed something.

@@ -87,7 +87,7 @@ impl Users {
         self.prepare_owners().await;
         if let Edit::Add(row) = &edit {
             check_emergency(&self.running.load().config, std::slice::from_ref(row))?;
-            self.check_names(vec![row.clone()]).await?;
+            self.check_names(vec![row.clone()], change).await?;
         }
         let Edit::Remove(name) = &edit else { return self.write_edit(edit, change).await };
         let name = name.clone();
@@ -97,13 +97,20 @@ impl Users {
         Ok(())
     }
 
-    /// Returns the rows, unless one takes or shows the name of another party.
-    pub(super) async fn check_names(&self, rows: Vec<Row>) -> Result<Vec<Row>, UsersError> {
+    /// Returns the rows, unless one takes or shows the name of another party. Notes in `change` the new
+    /// names that calls would not reach.
+    pub(super) async fn check_names(
+        &self,
+        rows: Vec<Row>,
+        change: &mut UserChange,
+    ) -> Result<Vec<Row>, UsersError> {
         let running = self.running.load_full();
-        let check = move || names::check_users(&running, &rows).map(|()| rows);
+        let check = move || names::check_users(&running, &rows).map(|findings| (rows, findings));
         let checked = tokio::task::spawn_blocking(check).await;
         let checked = checked.map_err(|e| UsersError::Failed(e.to_string()))?;
-        Ok(checked.map_err(|taken| EditError::Bad(taken.to_string()))?)
+        let (rows, findings) = checked.map_err(|taken| EditError::Bad(taken.to_string()))?;
+        change.findings = findings;
+        Ok(rows)
     }
 
     /// Forgets the settings, messages and contacts of users that `before` had. Only the named ones are
@@ -213,7 +220,7 @@ impl Users {
         let new = tokio::task::spawn_blocking(move || used.new_users(rows)).await;
         let new = new.map_err(|e| UsersError::Failed(e.to_string()))?.map_err(EditError::Bad)?;
         check_emergency(&self.running.load().config, &new)?;
-        let new = self.check_names(new).await?;
+        let new = self.check_names(new, change).await?;
         if new.is_empty() || change.dry_run {
             return Ok(new.len());
         }

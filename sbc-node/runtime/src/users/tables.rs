@@ -84,7 +84,7 @@ impl Users {
         rows.retain(|row| present.get(&key(row)) != Some(row));
         let used = source.clone();
         let rows = blocking(move || used.replacing(rows)).await?;
-        let rows = self.check_names(rows).await?;
+        let rows = self.check_names(rows, change).await?;
         let replaced = rows.iter().filter(|row| present.contains_key(&key(row))).count();
         let done = Replacement { added: rows.len() - replaced, replaced };
         let has_new_names = |row: &&Row| {

@@ -204,14 +204,12 @@ pub(super) fn convert(
     for text in file.ring_group.iter().map(Spanned::get_ref) {
         let domain = domain_of(cx, text.domain.as_ref(), &text.name, policy);
         let name = targets.own_name(cx, &text.name, &domain);
-        text.aliases.iter().for_each(|alias| targets.check_route_to(cx, alias));
         groups.insert(name.clone(), ring_group(cx, &mut targets, text, &name));
     }
     let mut queues = BTreeMap::new();
     for text in file.queue.iter().map(Spanned::get_ref) {
         let domain = domain_of(cx, text.domain.as_ref(), &text.name, policy);
         let name = targets.own_name(cx, &text.name, &domain);
-        text.aliases.iter().for_each(|alias| targets.check_route_to(cx, alias));
         queues.insert(name.clone(), queue(cx, file, &mut targets, text, &name));
     }
     for text in file.park.iter().map(Spanned::get_ref) {

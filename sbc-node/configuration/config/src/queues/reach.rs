@@ -1,4 +1,4 @@
-//! Finds the groups, queues, slots, members and agents to which no route leads.
+//! Finds the members, agents and fallbacks that their group, queue or slot cannot call.
 //!
 //! Only a certain lack counts. A route may lead there if it depends on the caller, the time, the table of
 //! numbers or an application. A script may choose targets itself, so a configuration with one gets no warning.
@@ -9,8 +9,7 @@ use std::sync::Arc;
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::queues::{Address, QueuePlan};
 use sbc_core::routing::{
-    Field, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Translation, TrunkConfig,
-    translate_number,
+    Field, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, TrunkConfig, translate_number,
 };
 
 /// For each queue that has such agents, those to which no route leads.
@@ -36,33 +35,6 @@ impl<'a> Reach<'a> {
         let first = registrar.trunks.first()?;
         let phones = routing.trunks.iter().find(|trunk| trunk.name == *first)?;
         Some(Reach { routing, registrar, phones })
-    }
-
-    /// The warning if no route brings a call for this name or alias to the registrar.
-    pub(super) fn lack(&self, name: &str) -> Option<String> {
-        let may_lead = |route: &RouteConfig| {
-            // The registrar gets the number that the route has made of the dialled one.
-            let holds = name.strip_prefix(&*route.prefix).is_some_and(|dialled| {
-                route.strip > 0 || route.matches.ruri.as_ref().is_none_or(|it| it.holds(dialled))
-            });
-            let leads = route.control.is_some() || self.may_ring_phones(&route.target);
-            route.matches.takes_calls() && holds && leads
-        };
-        let may_give = |rule: &Translation| {
-            let start = rule.replace.split('$').next().unwrap_or_default();
-            (rule.fields.is_empty() || rule.fields.contains(&Field::RequestUri))
-                && name.starts_with(start)
-        };
-        if self.phones.translate_out.iter().any(may_give)
-            || self.routing.routes.iter().any(may_lead)
-        {
-            return None;
-        }
-        Some(format!(
-            "no route leads to \"{name}\": a route to the trunk \"{}\" must take that number, \
-             for example by for-users = true",
-            self.phones.name
-        ))
     }
 
     /// The reason why the group, queue or slot `by` cannot call a party; `None` if it may.

@@ -24,8 +24,6 @@ pub(super) struct Targets<'a> {
     has_cluster: bool,
     reach: Option<Reach<'a>>,
     has_script: bool,
-    /// The place of the last name without a route. A range of slots gets one warning.
-    unrouted: Option<Range<usize>>,
     members: Vec<(Address, Range<usize>)>,
     /// The owner of each fallback, and its place.
     fallbacks: Vec<(Address, Range<usize>)>,
@@ -51,7 +49,6 @@ impl<'a> Targets<'a> {
             has_cluster,
             reach: Reach::new(routing, registrar),
             has_script: file.script.is_some(),
-            unrouted: None,
             members: Vec::new(),
             fallbacks: Vec::new(),
             chosen: Vec::new(),
@@ -61,7 +58,7 @@ impl<'a> Targets<'a> {
 
     /// The address of a group, a queue or a slot.
     pub(super) fn own_name(
-        &mut self,
+        &self,
         cx: &mut Context<'_>,
         name: &Spanned<String>,
         domain: &str,
@@ -73,18 +70,7 @@ impl<'a> Targets<'a> {
             );
         }
         self.refuse_emergency(cx, name);
-        self.check_route_to(cx, name);
         format!("{}@{domain}", name.get_ref()).into()
-    }
-
-    /// Warns if no route leads to a name or an alias of a group, a queue or a slot.
-    pub(super) fn check_route_to(&mut self, cx: &mut Context<'_>, name: &Spanned<String>) {
-        let lack = self.deciding_routes().and_then(|reach| reach.lack(&name_in(name)));
-        if let Some(message) = lack
-            && self.unrouted.replace(name.span()) != Some(name.span())
-        {
-            cx.warning(name.span(), message);
-        }
     }
 
     /// `None` if a script may choose other targets.

@@ -144,7 +144,7 @@ fn the_ways_out_of_a_queue_are_read_and_checked() {
 }
 
 #[test]
-fn a_missing_route_to_a_service_or_to_its_parties_is_a_warning() {
+fn a_missing_route_from_a_service_to_its_parties_is_a_warning() {
     let services = group("500", "aliases = [\"+4930500\"]")
         + &queue("600", "fallback = \"+4915112345\"")
         + &park("701-709");
@@ -159,8 +159,6 @@ fn a_missing_route_to_a_service_or_to_its_parties_is_a_warning() {
     let all = to_phones("for-users = true");
     for (routes, expected) in [
         (all.clone(), &[][..]),
-        (to_phones("ruri = [\"1\", \"6\", \"+4930\"]"), &["to \"500\":", "to \"701\":"]),
-        (to_phones("ruri = [\"1\", \"5\", \"6\", \"7\"]"), &["to \"+4930500\":"]),
         (
             to_phones("ruri = [\"5\", \"6\", \"7\", \"+4930\"]"),
             &["from 500@example.com to \"10\": none takes", "from 600@example.com to \"10\""],

@@ -20,6 +20,7 @@ use futures_util::future::join;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::Versions;
 use sbc_config::portal::taken_sources;
+use sbc_config::route_check::Scope;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_runtime::Context;
@@ -34,6 +35,7 @@ use sbc_store::versions::VersionError;
 use tokio::time::{Instant, sleep};
 
 use self::draft::{Draft, EditedJob};
+use crate::route_check;
 
 /// The time for which a change is repeated while others come first.
 const RACE_FOR: Duration = Duration::from_secs(30);
@@ -266,10 +268,7 @@ impl Attempts<'_> {
             change.notes.extend(taken.iter().map(|loss| format!("loss: {loss}")));
             losses.extend(taken);
         }
-        if self.options.replay != ReplayScope::Provisioned {
-            let missing = trial.config.missing_members().into_iter();
-            change.notes.extend(missing.map(|warning| format!("warning: {}", warning.message)));
-        }
+        self.add_warnings(&trial, &mut change).await;
         if !self.options.accept_losses && !losses.is_empty() {
             let losses = losses.join("; ");
             change.refusal =
@@ -277,6 +276,19 @@ impl Attempts<'_> {
         }
         change.changes = std::mem::take(&mut trial.changes);
         Ok((change, Some(trial)))
+    }
+
+    async fn add_warnings(&self, trial: &Trial, change: &mut pb::ConfigChange) {
+        let (base, new) = (Arc::clone(&trial.base), Arc::clone(&trial.config));
+        // A portal adds trunks all day, and no trunk takes the calls of a user or a DID without a new route.
+        if self.options.replay == ReplayScope::Provisioned {
+            change.warnings = route_check::of_config(base, new, Scope::Rules).await;
+            return;
+        }
+        change.warnings = route_check::of_config(base, new, Scope::Everything).await;
+        let missing = trial.config.missing_members().into_iter().map(|warning| warning.message);
+        let warnings = missing.chain(change.warnings.iter().cloned());
+        change.notes.extend(warnings.map(|warning| format!("warning: {warning}")));
     }
 
     /// Tells the fault of a node from that of a provisioned value, after nodes have refused a change: a

@@ -209,7 +209,9 @@ async fn make(
     }
     counts += of_rows.counts;
     steps.extend(of_rows.steps());
-    Ok(rows::reply(change.version, counts, replaced::replaced(&steps), notes))
+    let reply = rows::reply(change.version, counts, replaced::replaced(&steps), notes);
+    let reply = pb::ProvisionReply { warnings: change.warnings, ..reply };
+    Ok(rows::with_warnings(&context, reply, steps).await)
 }
 
 fn status_of(error: ChangeError, origin: Origin) -> Status {

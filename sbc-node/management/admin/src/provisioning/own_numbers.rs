@@ -96,7 +96,8 @@ pub(super) async fn own_provision(
     };
     context.users.replace_users(rows, &mut change).await.map_err(|e| status(&e))?;
     let Counts { added, changed, removed, unchanged } = counts;
-    Ok(pb::ProvisionReply { added, changed, removed, unchanged, ..Default::default() })
+    let warnings = change.findings().messages_for_tenant();
+    Ok(pb::ProvisionReply { added, changed, removed, unchanged, warnings, ..Default::default() })
 }
 
 /// Makes the edits in the rows of the tenant's users.

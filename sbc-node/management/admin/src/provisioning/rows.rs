@@ -33,6 +33,7 @@ use super::replaced::replaced;
 use crate::blocking::off_thread;
 use crate::change::members::await_majority;
 use crate::outcome::after_a_part;
+use crate::route_check;
 
 /// The time for which a write is repeated while other changes come first.
 const RACE_FOR: Duration = Duration::from_secs(30);
@@ -55,7 +56,16 @@ pub(super) fn reply(
     notes: Vec<String>,
 ) -> pb::ProvisionReply {
     let Counts { added, changed, removed, unchanged } = counts;
-    pb::ProvisionReply { version, added, changed, removed, unchanged, notes, replaced }
+    pb::ProvisionReply {
+        version,
+        added,
+        changed,
+        removed,
+        unchanged,
+        notes,
+        replaced,
+        warnings: Vec::new(),
+    }
 }
 
 /// Writes the rows of one request.
@@ -232,11 +242,24 @@ pub(super) async fn edit(
         writes_of(&plan)?;
         let steps = plan.steps();
         writer.admit(&steps)?;
-        return Ok(reply(version, plan.counts, replaced(&steps), Vec::new()));
+        let reply = reply(version, plan.counts, replaced(&steps), Vec::new());
+        return Ok(with_warnings(context, reply, steps).await);
     }
     // An edit that changes nothing is written too: only the log knows that this node is not behind.
     let (plan, ()) = writer.write(plan).await?;
-    Ok(writer.finish(plan.counts, replaced(&plan.steps())).await)
+    let steps = plan.steps();
+    let reply = writer.finish(plan.counts, replaced(&steps)).await;
+    Ok(with_warnings(context, reply, steps).await)
+}
+
+/// Adds the warnings of the routing check for the numbers that the steps set.
+pub(super) async fn with_warnings(
+    context: &Context,
+    mut reply: pb::ProvisionReply,
+    steps: Vec<Step>,
+) -> pb::ProvisionReply {
+    reply.warnings.extend(route_check::of_numbers(context, steps).await);
+    reply
 }
 
 /// Takes back the steps of an import. A row that has changed meanwhile stays.
@@ -362,12 +385,12 @@ async fn import(
     let _turn = import_turn(context)?;
     let (running, origin) = (context.running.load_full(), options.authorship.origin);
     // All that can be refused is found before the first write.
-    let (import, named, expected, replaced) = off_thread(move || {
+    let (import, named, expected, replaced, steps) = off_thread(move || {
         let (import, named) = read()?;
         let (whole, _) = import.batch(0, usize::MAX, |table, index| store.bucket(table, index))?;
         let steps = whole.steps();
         check_numbers(origin, &steps, &running, &running.config)?;
-        Ok((import, named, whole.counts, replaced(&steps)))
+        Ok((import, named, whole.counts, replaced(&steps), steps))
     })
     .await?;
     // A file that was cut off after its header looks like this.
@@ -376,8 +399,12 @@ async fn import(
     }
     let mut writer = Writer::new(context, named, &options)?;
     let version = writer.version().await?;
+    let warnings = route_check::of_numbers(context, steps).await;
     if options.dry_run {
-        return Ok(reply(version, expected, replaced, Vec::new()));
+        return Ok(pb::ProvisionReply {
+            warnings,
+            ..reply(version, expected, replaced, Vec::new())
+        });
     }
     let batch = |store: &ClusterRows, first: usize| {
         import.batch(first, BATCH_BYTES, |table, index| store.bucket(table, index))
@@ -386,7 +413,7 @@ async fn import(
     let reply = writer.finish(counts, replaced).await;
     // A million rows take a while to free.
     tokio::task::spawn_blocking(move || drop(import));
-    Ok(reply)
+    Ok(pb::ProvisionReply { warnings, ..reply })
 }
 
 /// Waits until all living nodes route by the rows up to `index`. Returns a note for each that does not.

@@ -121,14 +121,15 @@ impl PortalUsers {
             .ok_or_else(|| Status::not_found("write the user as NAME@DOMAIN, with a served domain"))
     }
 
-    /// Sets a user, or removes it without `wanted`. Returns its rows before and after.
+    /// Sets a user, or removes it without `wanted`. Returns its rows before and after, and the warnings of the
+    /// routing check.
     pub(crate) async fn change(
         &self,
         path_name: &str,
         wanted: Option<WantedUser>,
         precondition: &Precondition,
         dry_run: bool,
-    ) -> Result<(Option<Row>, Option<Row>), Status> {
+    ) -> Result<(Option<Row>, Option<Row>, Vec<String>), Status> {
         let _turn = ONE_AT_A_TIME.lock().await;
         let (users, (name, realm)) = (&self.context.users, self.name_and_realm(path_name)?);
         let verb = if wanted.is_some() { "set" } else { "remove" };
@@ -156,7 +157,10 @@ impl PortalUsers {
                 }
             };
             match made {
-                Ok(()) => return Ok((old, new)),
+                Ok(()) if self.tenant.is_some() => {
+                    return Ok((old, new, change.findings().messages_for_tenant()));
+                }
+                Ok(()) => return Ok((old, new, change.findings().messages())),
                 Err(UsersError::Shared(ItemError::Refused(Rejection::Conflict))) => {}
                 Err(error) => return self.shown(Err(error)).await,
             }

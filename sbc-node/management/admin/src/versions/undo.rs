@@ -219,14 +219,15 @@ async fn take_back(
             reply.document = Some(return_to(context, version, how).await?);
         }
         Subject::Trunk | Subject::Group | Subject::Number | Subject::BlockedCaller => {
-            reply
-                .notes
-                .extend(provisioning::take_back(Arc::clone(context), steps, how).await?.notes);
+            let made = provisioning::take_back(Arc::clone(context), steps, how).await?;
+            reply.notes.extend(made.notes);
+            reply.warnings = made.warnings;
         }
         Subject::User | Subject::Settings if request.dry_run => {}
         Subject::User => {
             let mut change = context.users.begin_change(&how.authorship);
             context.users.take_back(&steps, &mut change).await.map_err(|error| status(&error))?;
+            reply.warnings = change.findings().messages();
         }
         Subject::Settings => {
             let former = first.old.as_deref().and_then(settings_in).unwrap_or_default();

@@ -122,11 +122,12 @@ async fn change(
     only_if.extend(parent.map(|version| version.to_string()));
     let precondition = precondition(&name, only_new, &only_if)?;
     let changed = users.change(&name, wanted, &precondition, dry_run).await;
-    let (old, new) = changed.map_err(Fault::of_change)?;
+    let (old, new, warnings) = changed.map_err(Fault::of_change)?;
     let mut counts = Counts::default();
     counts.note(old.as_ref(), new.as_ref());
     let Counts { added, changed, removed, unchanged } = counts;
-    let reply = pb::ProvisionReply { added, changed, removed, unchanged, ..Default::default() };
+    let reply =
+        pb::ProvisionReply { added, changed, removed, unchanged, warnings, ..Default::default() };
     let status = if added > 0 && !dry_run { StatusCode::CREATED } else { StatusCode::OK };
     let tag = new.filter(|_| !dry_run).map(|row| etag(users.tag(&row)));
     let subject = Extension(Subject::of(&json!({ "dry_run": dry_run })));

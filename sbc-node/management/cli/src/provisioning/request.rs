@@ -141,6 +141,7 @@ impl Target {
 }
 
 pub(crate) fn print_reply(reply: &pb::ProvisionReply, dry_run: bool) {
+    crate::output::warnings(&reply.warnings);
     reply.replaced.iter().for_each(|line| println!("{line}"));
     let counts = [
         (reply.added, "added"),

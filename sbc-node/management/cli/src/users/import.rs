@@ -88,12 +88,15 @@ struct Count {
     there: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     replaced: Option<usize>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl Count {
     fn add(&mut self, reply: &pb::ImportUsersReply) {
         self.added += reply.added as usize;
         self.there += reply.existing as usize;
+        self.warnings.extend_from_slice(&reply.warnings);
         if let Some(replaced) = reply.replaced {
             *self.replaced.get_or_insert(0) += replaced as usize;
         }
@@ -101,7 +104,8 @@ impl Count {
 
     fn print(&self, dry_run: bool) {
         let mark = dry_run_mark(dry_run);
-        let Count { added, there, replaced } = self;
+        let Count { added, there, replaced, warnings } = self;
+        crate::output::warnings(warnings);
         match replaced {
             Some(replaced) => {
                 println!("{added} added, {replaced} replaced, {there} unchanged{mark}")

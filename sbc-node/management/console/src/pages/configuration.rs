@@ -109,7 +109,12 @@ pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Respo
         }
         Ok(reply) => {
             let changes = words::several(reply.changes.len() as u64, "change");
-            Note::new(Tone::Good, format!("{subject} is valid, and would make {changes}."))
+            let valid = format!("{subject} is valid, and would make {changes}.");
+            let warnings: Vec<_> = reply.warnings.iter().map(|it| words::sentence(it)).collect();
+            match warnings.is_empty() {
+                true => Note::new(Tone::Good, valid),
+                false => Note::new(Tone::Warn, valid).advice(prose(&warnings.join(" "))),
+            }
         }
     };
     let reply = reply.unwrap_or_default();
@@ -174,6 +179,7 @@ fn reloaded(node: &str, cluster: bool, reply: &pb::ReloadConfigReply) -> Result<
     }
     let changes = words::several(reply.changes.len() as u64, "change");
     let mut done = vec![format!("Node {node} has reloaded its file, with {changes}.")];
+    done.extend(reply.warnings.iter().map(|warning| words::sentence(warning)));
     if cluster && reply.nodes.is_empty() {
         // A node of an earlier release does not wait for the others.
         done.push("The other nodes now reload theirs.".to_owned());

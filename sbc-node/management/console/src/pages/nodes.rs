@@ -320,6 +320,9 @@ fn facts(members: &Members<'_>, name: &str) -> Facts {
     for alarm in &status.alarms {
         facts.add("Alarm", prose(alarm));
     }
+    for warning in &status.routing_warnings {
+        facts.add("Routing warning", prose(warning));
+    }
     facts
 }
 

@@ -150,7 +150,7 @@ async fn a_user_gets_the_algorithms_of_the_others_and_keeps_its_default_addresse
     site.node(0).on("Users/Change", |request: pb::ChangeUserRequest| {
         assert!(request.addresses.is_none() && request.ha1_md5.is_empty());
         assert_eq!(request.aliases.unwrap().items, ["8"]);
-        Ok(pb::PutUserReply {})
+        Ok(pb::PutUserReply::default())
     });
     let new = [("name", "11"), ("password", " pass "), ("alias", "+4930, 7")];
     browser.submit("/edit/user", &new).await.says(200, "User 11 is saved.");

@@ -104,7 +104,8 @@ pub use schedule::Schedule;
 pub use share::{Capacity, Demand, LimitKey};
 pub use share::{CapacityRequest, Claimed, Claims, FullLimit};
 pub use table::{
-    AdmissionConfig, BuildError, BuildErrorKind, Item, RoutingConfig, Table, UnknownSource,
+    AdmissionConfig, BuildError, BuildErrorKind, Item, RouteDecision, RoutingConfig, Table,
+    UnknownSource,
 };
 pub use telephone::{Number, NumberError, NumberPattern};
 pub use terms::RowTerms;

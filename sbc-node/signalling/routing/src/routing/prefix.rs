@@ -137,8 +137,13 @@ impl PrefixTable {
     fn row_entries<'t>(&'t self, number: &str) -> impl Iterator<Item = usize> + use<'t> {
         let mut firsts = SmallVec::<[usize; 8]>::new();
         self.trie.walk(number, |first| firsts.push(first));
-        let of_prefix = |first: usize| self.rows.get(first..)?.split_inclusive(|row| !row.1).next();
-        firsts.into_iter().rev().filter_map(of_prefix).flatten().map(|row| row.0 as usize)
+        let rows = firsts.into_iter().rev().filter_map(|first| self.rows_from(first));
+        rows.flatten().map(|row| row.0 as usize)
+    }
+
+    /// The rows of one prefix, by the index of its first row; `None` in a plain table.
+    fn rows_from(&self, first: usize) -> Option<&[(u32, bool)]> {
+        self.rows.get(first..)?.split_inclusive(|row| !row.1).next()
     }
 
     /// The groups and trunks that its rows name, each once.
@@ -147,11 +152,32 @@ impl PrefixTable {
     }
 
     /// A prefix that gives `number` its entry. Of nested prefixes with that entry, it is the shortest.
-    pub(super) fn prefix_of<'n>(&self, number: &'n str) -> Option<&'n str> {
+    pub fn prefix_of<'n>(&self, number: &'n str) -> Option<&'n str> {
         let entry = self.lookup(number)?;
         let starts = (0..=number.len()).rev().filter_map(|end| number.get(..end));
         let prefix = starts.take_while(|start| self.lookup(start) == Some(entry)).last()?;
         (!prefix.is_empty()).then_some(prefix)
+    }
+
+    /// The prefixes that have a row with `reject`, sorted. [`ANY_PREFIX`] is the empty one.
+    pub fn barred_prefixes(&self) -> Vec<String> {
+        let rejects =
+            |at: usize| self.entries.get(at).is_some_and(|it| it.target == PrefixTarget::Reject);
+        let mut barred = Vec::new();
+        if !(0..self.entries.len()).any(rejects) {
+            return barred;
+        }
+        self.trie.for_each(|prefix, value| {
+            let is_barred = match self.rows_from(value) {
+                Some(rows) => rows.iter().any(|row| rejects(row.0 as usize)),
+                None => rejects(value),
+            };
+            if is_barred {
+                barred.push(prefix.to_owned());
+            }
+        });
+        barred.sort_unstable();
+        barred
     }
 
     /// Whether any prefix begins with `+`.

@@ -159,11 +159,15 @@ impl NumberTable {
 
     /// Removes the rows that `keep` does not want.
     pub fn retain(&self, mut keep: impl FnMut(NumberPattern) -> bool) {
-        let numbers = self.numbers.numbers().map(NumberPattern::from);
-        let blocks = self.blocks.numbers().map(|number| NumberPattern { number, is_block: true });
-        for pattern in numbers.chain(blocks).filter(|pattern| !keep(*pattern)) {
+        for pattern in self.patterns().filter(|pattern| !keep(*pattern)) {
             self.remove(pattern);
         }
+    }
+
+    /// The keys of all rows, in no particular order.
+    pub fn patterns(&self) -> impl Iterator<Item = NumberPattern> {
+        let numbers = self.numbers.numbers().map(NumberPattern::from);
+        numbers.chain(self.blocks.numbers().map(|number| NumberPattern { number, is_block: true }))
     }
 
     /// The row with exactly this key.

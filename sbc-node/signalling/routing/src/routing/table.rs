@@ -23,6 +23,7 @@ use cells::FrontIndex;
 use hashbrown::{HashMap, HashSet};
 use index::RouteIndex;
 use sbc_base::cidr::Cidr;
+pub use select::RouteDecision;
 use serde::Deserialize;
 
 use super::addresses::PeerAddresses;

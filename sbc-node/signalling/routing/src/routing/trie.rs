@@ -80,6 +80,26 @@ impl Trie {
         }
     }
 
+    /// Passes each prefix and its value to `found`.
+    pub(super) fn for_each(&self, mut found: impl FnMut(&str, usize)) {
+        let mut prefix = String::new();
+        // Each entry has a node, the length of its parent's prefix, and the symbol that leads to it.
+        let mut pending = vec![(0, 0, 0)];
+        while let Some((index, length, symbol)) = pending.pop() {
+            let Some(node) = self.nodes.get(index as usize) else { continue };
+            prefix.truncate(length);
+            prefix.extend(character(symbol));
+            let skipped = (0..MAX_SKIP).map(|at| (node.skip >> (SYMBOL_BITS * at)) & 0x1f);
+            prefix.extend(skipped.filter_map(character));
+            if node.value != NO_VALUE {
+                found(&prefix, node.value as usize);
+            }
+            let symbols = (1..u32::BITS).filter(|symbol| node.follows & (1 << symbol) != 0);
+            let children = (node.first_child..).zip(symbols);
+            pending.extend(children.map(|(child, symbol)| (child, prefix.len(), symbol)));
+        }
+    }
+
     /// Whether any prefix begins with `+`.
     pub(super) fn has_plus(&self) -> bool {
         let Some((root, plus)) = self.nodes.first().zip(symbol(b'+')) else { return false };
@@ -124,6 +144,11 @@ fn symbol(byte: u8) -> Option<u8> {
         b'A'..=b'F' => Some(byte - b'A' + 14),
         _ => None,
     }
+}
+
+/// The inverse of [`symbol`]; `None` for the symbol 0.
+fn character(symbol: u32) -> Option<char> {
+    b"0123456789+*#abcdef".get(symbol.checked_sub(1)? as usize).copied().map(char::from)
 }
 
 /// The symbol of a packed key at `depth`; 0 past its end.

@@ -341,7 +341,7 @@ async fn provision(
     let parent = stored.and_then(|stored| stored.version);
     let request = pb::ProvisionRequest { edits: vec![edit], parent, ..Default::default() };
     match ask.patiently(rpc!(ProvisioningClient.provision(request)), SAVE_WITHIN).await {
-        Ok(reply) => Ok(reply.notes),
+        Ok(reply) => Ok([reply.notes, reply.warnings].concat()),
         Err(status) if status.code() == Code::Aborted && stored.is_none() => {
             Err(Refusal::Field(NAME, status.message().to_owned()))
         }

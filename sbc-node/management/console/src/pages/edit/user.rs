@@ -50,10 +50,9 @@ impl Subject for User {
         stored: Option<&Original>,
     ) -> Result<Vec<String>, Refusal> {
         match stored {
-            Some(stored) => change(ask, typed, &stored.values).await?,
-            None => add(ask, typed).await?,
+            Some(stored) => change(ask, typed, &stored.values).await,
+            None => add(ask, typed).await,
         }
-        Ok(Vec::new())
     }
 
     async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
@@ -170,7 +169,7 @@ async fn credentials(ask: &Ask, typed: &Values) -> Result<pb::PutUserRequest, Re
     })
 }
 
-async fn add(ask: &Ask, typed: &Values) -> Result<(), Refusal> {
+async fn add(ask: &Ask, typed: &Values) -> Result<Vec<String>, Refusal> {
     if typed.exact("password").is_empty() {
         return Err(Refusal::Field("password", "a new user needs a password".to_owned()));
     }
@@ -185,13 +184,14 @@ async fn add(ask: &Ask, typed: &Values) -> Result<(), Refusal> {
     };
     let request =
         pb::ImportUsersRequest { users: vec![user], continues: String::new(), replace: false };
-    match ask.patiently(rpc!(UsersClient.import(request)), SAVE_WITHIN).await?.added {
+    let reply = ask.patiently(rpc!(UsersClient.import(request)), SAVE_WITHIN).await?;
+    match reply.added {
         0 => Err(Refusal::Field(NAME, "this user exists already".to_owned())),
-        _ => Ok(()),
+        _ => Ok(reply.warnings),
     }
 }
 
-async fn change(ask: &Ask, typed: &Values, stored: &Values) -> Result<(), Refusal> {
+async fn change(ask: &Ask, typed: &Values, stored: &Values) -> Result<Vec<String>, Refusal> {
     let credentials = match typed.exact("password") {
         "" => pb::PutUserRequest::default(),
         _ => credentials(ask, typed).await?,
@@ -211,6 +211,5 @@ async fn change(ask: &Ask, typed: &Values, stored: &Values) -> Result<(), Refusa
         ha1_sha256: credentials.ha1_sha256,
         settings: Some(settings_of(typed)?),
     };
-    ask.patiently(rpc!(UsersClient.change(request)), SAVE_WITHIN).await?;
-    Ok(())
+    Ok(ask.patiently(rpc!(UsersClient.change(request)), SAVE_WITHIN).await?.warnings)
 }

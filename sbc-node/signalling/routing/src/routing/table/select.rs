@@ -27,6 +27,25 @@ struct Lead<'a> {
     row: Option<(NumberPattern, Option<Number>)>,
 }
 
+/// The decision of one route about a request, if no route before it had taken the request.
+#[derive(Clone, Debug)]
+pub enum RouteDecision<'a> {
+    /// The route does not take the request.
+    NoMatch,
+    /// The route's conditions hold, but the table of numbers lacks the called number.
+    UnlistedNumber,
+    Refused(u16),
+    /// The request is redirected or relayed to its own URI.
+    OwnUri,
+    Forwarded {
+        /// The group or trunk.
+        target: Arc<str>,
+        trunks: Vec<&'a Arc<Trunk>>,
+        /// The called number before `translate-out`.
+        called: String,
+    },
+}
+
 /// Whether a route without a target may redirect or relay a request to its own URI.
 fn takes_own_uri(route: &Route, source: &Trunk, query: &RouteQuery<'_>) -> bool {
     if route.config.proxy.relay.is_none() {
@@ -159,6 +178,43 @@ impl Table {
         let lead = routes.find_map(|route| self.try_route(route, source, query, &mut numbers));
         let group = lead?.ok()?.group?;
         Some((group.members.iter().map(|(_, id)| *id).collect(), numbers.ruri))
+    }
+
+    /// The index and the decision of each route that a request tries, also of those after the one that takes it.
+    /// `numbers` are [`Numbers::of`] the request. Neither the state of trunks counts, nor does a target take its turn.
+    pub fn decisions<'a, 'q>(
+        &'a self,
+        source: &'q Trunk,
+        query: &'q RouteQuery<'q>,
+        numbers: &'q Numbers,
+    ) -> impl Iterator<Item = (usize, RouteDecision<'a>)> + use<'a, 'q> {
+        self.index.candidates(source, query, numbers).filter_map(move |at| {
+            Some((at, self.decision(self.routes.get(at)?, source, query, numbers)))
+        })
+    }
+
+    fn decision<'a>(
+        &'a self,
+        route: &'a Route,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        numbers: &Numbers,
+    ) -> RouteDecision<'a> {
+        if route.config.obstacle(source, query, numbers, &self.zone).is_some() {
+            return RouteDecision::NoMatch;
+        }
+        let mut numbers = numbers.clone();
+        match self.try_route(route, source, query, &mut numbers) {
+            None if matches!(route.target, Target::Numbers) => RouteDecision::UnlistedNumber,
+            None => RouteDecision::NoMatch,
+            Some(Err(reject)) => RouteDecision::Refused(reject.status),
+            Some(Ok(Lead { group: None, .. })) => RouteDecision::OwnUri,
+            Some(Ok(Lead { group: Some(group), .. })) => RouteDecision::Forwarded {
+                target: group.name.clone(),
+                trunks: group.members.iter().filter_map(|(_, id)| self.trunk(*id)).collect(),
+                called: numbers.ruri,
+            },
+        }
     }
 
     /// Whether a request is for the emergency services.
