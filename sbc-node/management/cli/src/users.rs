@@ -295,7 +295,10 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
                 tonic::Code::Unimplemented => refused(&NOT_IN_PLACE),
                 _ => status.into(),
             })?;
-            show_change(json, &reply, |_| println!("changed"))
+            show_change(json, &reply, |reply| {
+                println!("changed");
+                crate::output::warnings(&reply.warnings);
+            })
         }
         Users::Import(import) => import.to_node(&mut client, json).await,
         Users::Export { .. } => export(channel).await,

@@ -39,8 +39,8 @@ impl Import {
         let added = write(file, &rows).map_err(|e| refused(&e))?;
         let others = rows.len() - added;
         let count = match self.replace {
-            true => Count { added, there: 0, replaced: Some(others) },
-            false => Count { added, there: others, replaced: None },
+            true => Count { added, replaced: Some(others), ..Count::default() },
+            false => Count { added, there: others, ..Count::default() },
         };
         show(json, &count, |count| count.print(self.dry_run))
     }
