@@ -23,6 +23,8 @@ use super::shapes::{Shape, VARIANTS};
 const STEPS_MAX: usize = 8_000_000;
 /// The smallest share, which is enough for a few sources.
 const STEPS_MIN: usize = 2_000;
+/// The cost of a leak, so that the steps also bound the memory of the findings.
+const STEPS_OF_LEAK: usize = 200;
 /// The numbers that are tried for a rule that bars all calls of some callers.
 const ANY_NUMBER: [&str; 3] = ["+", "0", "2"];
 
@@ -173,7 +175,10 @@ impl<'a> RuleProbe<'_, 'a> {
                 }
                 let leak =
                     prober.times.iter().find_map(|time| self.find_leak(caller, shape, *time));
-                self.survey.leaks.extend(leak);
+                if let Some(leak) = leak {
+                    prober.spend(STEPS_OF_LEAK);
+                    self.survey.leaks.push(leak);
+                }
             }
         }
     }
