@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use hashbrown::{HashMap, HashSet};
 use sbc_base::cidr::is_private;
 use sbc_core::fleet::FRONT_TRUNK;
-use sbc_core::routing::{RouteMatch, Table, Trunk, TrunkConfig, TrunkId};
+use sbc_core::routing::{RouteDecision, RouteMatch, Table, Trunk, TrunkConfig, TrunkId};
 
 use super::shapes::Shape;
 use crate::Config;
@@ -34,6 +34,13 @@ pub(super) struct Identity<'a> {
 pub(super) struct Caller<'a> {
     pub(super) trunk: &'a Trunk,
     pub(super) identity: Identity<'a>,
+}
+
+impl<'a> Caller<'a> {
+    /// A caller that no route names.
+    pub(super) fn of_trunk(trunk: &'a Trunk) -> Caller<'a> {
+        Caller { trunk, identity: Identity::default() }
+    }
 }
 
 impl fmt::Display for Caller<'_> {
@@ -105,6 +112,12 @@ impl<'a> Callers<'a> {
         self.external.contains(&trunk.id)
     }
 
+    /// Whether a route sends a call out of the operator's own network.
+    pub(super) fn is_outbound(&self, decision: &RouteDecision<'_>) -> bool {
+        let RouteDecision::Forwarded { trunks, .. } = decision else { return false };
+        trunks.iter().any(|trunk| self.is_external(trunk))
+    }
+
     pub(super) fn has_external(&self) -> bool {
         !self.external.is_empty()
     }
@@ -112,7 +125,7 @@ impl<'a> Callers<'a> {
     /// One caller without an identity for each of the trunks that stand for all.
     pub(super) fn representatives(&self) -> impl Iterator<Item = Caller<'a>> {
         let sources = self.sources.iter().filter(|source| source.is_representative);
-        sources.map(|source| Caller { trunk: source.trunk, identity: Identity::default() })
+        sources.map(|source| Caller::of_trunk(source.trunk))
     }
 
     /// Callers that meet the conditions of the route at `index`, and that the routes up to there may tell apart.

@@ -128,6 +128,8 @@ fn fault(prober: &Prober<'_>, call: Call<'_>, needs_route: bool) -> Option<Cause
                     return None;
                 }
                 (", where no user has that number".to_owned(), add_route)
+            } else if ends_inside(prober, call, &trace) {
+                (", which has no route for them to a carrier".to_owned(), add_route)
             } else {
                 let sent = accidental_rewrite(prober, call, &trace)?;
                 let advice = "Exempt the emergency numbers from translate-in, strip, prepend and translate-out";
@@ -150,6 +152,35 @@ fn fault(prober: &Prober<'_>, call: Call<'_>, needs_route: bool) -> Option<Cause
     })
 }
 
+/// Whether a route for extensions, such as `^1\d\d$`, keeps the call from the carrier that the caller uses otherwise.
+/// A route for the emergency number alone, which may lead to a security desk, is intended.
+fn ends_inside(prober: &Prober<'_>, call: Call<'_>, trace: &Trace<'_>) -> bool {
+    let Some((route, RouteDecision::Forwarded { trunks, called, .. })) = trace.winner() else {
+        return false;
+    };
+    let leaves = |call: Call<'_>| {
+        prober.trace(call).winner().is_some_and(|(_, it)| prober.callers.is_outbound(it))
+    };
+    let is_dead_end = trunks.iter().all(|trunk| {
+        let (pbx, number) = (Caller::of_trunk(trunk), as_sent(trunk, called));
+        !prober.callers.is_external(trunk) && !leaves(Call::new(&pbx, &number, call.unix_s))
+    });
+    let takes_similar = |number: String| {
+        prober.trace(Call { number: &number, ..call }).winner().is_some_and(|(it, _)| it == route)
+    };
+    is_dead_end
+        && ORDINARY.into_iter().any(|number| leaves(Call { number, ..call }))
+        && similar_number(prober, call.number).is_some_and(takes_similar)
+}
+
+/// An ordinary number that differs from an emergency number in its last digit.
+fn similar_number(prober: &Prober<'_>, emergency: &str) -> Option<String> {
+    let mut head = emergency.to_owned();
+    head.pop();
+    let mut similar = ['7', '4', '3'].into_iter().map(|digit| format!("{head}{digit}"));
+    similar.find(|number| !prober.table.is_emergency(number))
+}
+
 fn may_be_user(prober: &Prober<'_>, caller: &Caller<'_>, number: &str) -> bool {
     let Some(registrar) = &prober.config.registrar else { return true };
     let first = registrar.policy.domains.first().map(|domain| &**domain);
@@ -163,10 +194,7 @@ fn accidental_rewrite(prober: &Prober<'_>, call: Call<'_>, trace: &Trace<'_>) ->
     let (route, RouteDecision::Forwarded { trunks, called, .. }) = trace.winner()? else {
         return None;
     };
-    let mut head = call.number.to_owned();
-    head.pop();
-    let mut similar = ['7', '4', '3'].into_iter().map(|digit| format!("{head}{digit}"));
-    let similar = similar.find(|number| !prober.table.is_emergency(number))?;
+    let similar = similar_number(prober, call.number)?;
     trunks.iter().find_map(|trunk| {
         let sent_by_same_route = |number: &str| match prober.trace(Call { number, ..call }).winner()
         {

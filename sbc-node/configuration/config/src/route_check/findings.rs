@@ -80,6 +80,7 @@ impl Findings {
             return Vec::new();
         }
         let subjects = some_of(self.all.iter().map(|finding| &*finding.subject).collect());
+        let subjects = printable::line(&subjects);
         vec![format!(
             "the routes do not deliver all calls to {subjects}. Ask the operator for a route, or choose another number"
         )]

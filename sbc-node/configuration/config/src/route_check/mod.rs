@@ -8,6 +8,7 @@
 
 mod barring;
 mod callers;
+mod did_routes;
 mod emergency;
 mod findings;
 mod numbers;
@@ -46,6 +47,7 @@ pub fn check(config: &Config, rows: Option<&Rows>, scope: Scope) -> Findings {
         if scope == Scope::Rules {
             return;
         }
+        did_routes::check(prober, findings);
         if let Some(registrar) = &config.registrar {
             users::check(prober, &registrar.users, findings);
         }

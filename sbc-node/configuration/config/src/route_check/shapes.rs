@@ -73,6 +73,11 @@ impl Shape {
         shapes
     }
 
+    /// Whether the stem itself is one of the numbers.
+    pub(super) fn has_stem_alone(&self) -> bool {
+        self.rest.iter().all(|run| run.min == 0)
+    }
+
     /// One of the numbers, for a `variant` below [`VARIANTS`].
     pub(super) fn number(&self, variant: usize) -> String {
         let shortest = self.stem.len() + self.rest.iter().map(|run| run.min).sum::<usize>();

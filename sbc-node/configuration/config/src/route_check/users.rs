@@ -105,6 +105,7 @@ fn check_names(
             // A login name need not be dialable if the user is called by an alias.
             let must_be_reached = name.is_alias || name.name.starts_with('+') || !is_owner_reached;
             let miss = miss.filter(|_| must_be_reached).or_else(|| probe.miss_from_inside(name));
+            let miss = miss.or_else(|| probe.miss_from_carriers(name));
             if let Some(miss) = miss.filter(|_| is_reported(name)) {
                 probe.report(name, &miss, findings);
             }
@@ -239,6 +240,23 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         misses.find(|miss| !self.is_intended(name, miss))
     }
 
+    /// A call to a DID that no carrier reaches, because the route to the phones comes too late.
+    fn miss_from_carriers(&self, name: &Name<'_>) -> Option<Miss<'a>> {
+        if !is_public_number(name.name) {
+            return None;
+        }
+        let carriers = self.callers.iter().filter(|it| self.prober.callers.is_external(it.trunk));
+        let misses: Option<Vec<_>> = carriers.map(|it| self.miss(it, name, self.users)).collect();
+        let number = numbers_in(name.name).into_iter().next()?;
+        let rings_phones = |decision: &RouteDecision<'_>| matches!(decision, RouteDecision::Forwarded { trunks, .. } if trunks.iter().any(|it| it.config.users));
+        misses?.into_iter().find(|miss| {
+            let call = Call::new(&miss.caller, &number, self.prober.times[0]);
+            let call = Call { domain: Some(name.domain), users: Some(self.users), ..call };
+            let trace = self.prober.trace_until(call, |_, decision| rings_phones(decision));
+            matches!(&trace.matches[..], [_, .., (_, last)] if rings_phones(last))
+        })
+    }
+
     /// Whether a route bars the call on purpose, or sends it to a PBX that sends it back to the phones.
     fn is_intended(&self, name: &Name<'_>, miss: &Miss<'a>) -> bool {
         let Some((index, decision)) = miss.trace.winner() else { return false };
@@ -251,7 +269,7 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         // If all trunks have private addresses, any of them may be the carrier.
         let is_pbx = !callers.is_external(trunk)
             && (callers.has_external() || (!matches.tenants.is_empty() && matches.ruri.is_none()));
-        let pbx = Caller { trunk, identity: Identity::default() };
+        let pbx = Caller::of_trunk(trunk);
         is_pbx && self.miss(&pbx, name, self.users).is_none()
     }
 

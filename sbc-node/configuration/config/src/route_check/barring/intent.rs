@@ -6,14 +6,17 @@
 use std::cell::OnceCell;
 
 use sbc_core::registrar::is_public_number;
-use sbc_core::routing::{RouteMatch, RouteTarget};
+use sbc_core::routing::{RouteDecision, RouteMatch, RouteTarget, Trunk};
 
-use super::super::prober::Prober;
+use super::super::callers::Caller;
+use super::super::prober::{Call, Prober};
 use super::super::shapes::Shape;
 use super::{Leak, Rule, Survey};
 
 /// With these statuses a route says that a number does not exist.
 const NO_SUCH_NUMBER: [u16; 4] = [404, 410, 484, 604];
+/// A row of a prefix file with this many characters names one subscriber, and not a part of a country.
+const SUBSCRIBER_LENGTH_MIN: usize = 8;
 
 /// The part of the barred calls that an earlier route lets pass on purpose.
 pub(super) enum Exception {
@@ -27,11 +30,14 @@ pub(super) struct Intent<'p, 'a> {
     prober: &'p Prober<'a>,
     /// The sorted stems of each route's condition on the called number.
     stems: Vec<OnceCell<Vec<String>>>,
+    /// For each route with a prefix file, one number of each region of the world that the file has a row for.
+    regions: Vec<OnceCell<Vec<String>>>,
 }
 
 impl<'p, 'a> Intent<'p, 'a> {
     pub(super) fn new(prober: &'p Prober<'a>) -> Self {
-        Intent { prober, stems: vec![OnceCell::new(); prober.config.routing.routes.len()] }
+        let stems = vec![OnceCell::new(); prober.config.routing.routes.len()];
+        Intent { prober, regions: stems.clone(), stems }
     }
 
     /// The exception that the conditions of the leak's route show by themselves.
@@ -54,7 +60,9 @@ impl<'p, 'a> Intent<'p, 'a> {
         }
         let tail = leak.dialled.len() - leak.stem.len();
         if self.allows_number(leak, tail) {
-            return Some(Exception::Numbers);
+            let is_chosen =
+                named.len() >= SUBSCRIBER_LENGTH_MIN || !self.is_general_table(rule, leak);
+            return is_chosen.then_some(Exception::Numbers);
         }
         let names_all = !named.is_empty() && named.len() + tail == leak.routed.len();
         let is_table = matches!(route.target, RouteTarget::Table(_));
@@ -64,6 +72,24 @@ impl<'p, 'a> Intent<'p, 'a> {
     /// Whether the leak's route names more digits of the number than the rule, which leaves `tail` digits open.
     pub(super) fn allows_number(&self, leak: &Leak<'_>, tail: usize) -> bool {
         self.named_part(leak).len() + tail > leak.routed.len()
+    }
+
+    /// Whether the leak's route has a prefix file that also serves regions which the rule does not bar.
+    /// A carrier's file lists the mobile networks of a barred country without meaning to allow them.
+    fn is_general_table(&self, rule: &Rule<'_>, leak: &Leak<'_>) -> bool {
+        let RouteTarget::Table(table) = &self.prober.route(leak.route).target else { return false };
+        let regions = self.regions[leak.route].get_or_init(|| {
+            let numbers = (100..1000).map(|region| format!("+{region}23456789"));
+            numbers.filter(|number| table.prefix_of(number).is_some()).collect()
+        });
+        let is_barred = |number: &String| {
+            self.prober.spend(1);
+            match &rule.route.target {
+                RouteTarget::Table(barred) => barred.prefix_of(number).is_some(),
+                _ => rule.route.matches.ruri.as_ref().is_none_or(|ruri| ruri.holds(number)),
+            }
+        };
+        !regions.iter().all(is_barred)
     }
 
     /// The longest beginning of the called number that the leak's route names.
@@ -100,6 +126,9 @@ impl<'p, 'a> Intent<'p, 'a> {
         if !is_named && leak.is_shadowed && self.is_privileged(leak, survey) {
             return false;
         }
+        if !is_named && self.is_barred_behind_pbx(rule, leak, trunk) {
+            return false;
+        }
         let callers = &self.prober.callers;
         let is_from_outside = callers.is_external(leak.caller.trunk);
         // A rule against a public caller number is meant for inbound calls.
@@ -119,10 +148,27 @@ impl<'p, 'a> Intent<'p, 'a> {
             || (!is_inbound && survey.guarded_targets.contains(target))
     }
 
+    /// Whether the call goes to a PBX, and the rule bars it when the PBX sends it on to a carrier.
+    fn is_barred_behind_pbx(&self, rule: &Rule<'_>, leak: &Leak<'_>, pbx: &Trunk) -> bool {
+        let callers = &self.prober.callers;
+        if !rule.names_numbers || callers.is_external(pbx) || !pbx.config.leads_to_network() {
+            return false;
+        }
+        let caller = Caller::of_trunk(pbx);
+        self.prober.times.iter().all(|unix_s| {
+            let trace = rule.trace(self.prober, Call::new(&caller, &leak.routed, *unix_s));
+            let has_carrier =
+                matches!(trace.matches.last(), Some((_, it)) if callers.is_outbound(it));
+            has_carrier && matches!(trace.winner(), Some((_, RouteDecision::Refused(_))))
+        })
+    }
+
     /// Whether the leak's route singles out a trunk or tenant that a general route below the rule would serve.
     /// Its only purpose is then to skip the rule.
     fn is_privileged(&self, leak: &Leak<'_>, survey: &Survey<'_>) -> bool {
-        let own = &self.prober.route(leak.route).matches;
+        let route = self.prober.route(leak.route);
+        let own = &route.matches;
+        let chooses_by_number = own.ruri.is_some() || matches!(route.target, RouteTarget::Table(_));
         let trunk = &leak.caller.trunk.config;
         self.prober.spend(survey.guarded_routes.len());
         survey.guarded_routes.iter().map(|index| self.prober.route(*index)).any(|general| {
@@ -140,7 +186,7 @@ impl<'p, 'a> Intent<'p, 'a> {
                 && has_realm
                 && on.tenants.is_empty()
                 && own.schedule.is_none()
-                && (own.ruri.is_none() || has_same_target)
+                && (!chooses_by_number || has_same_target)
         })
     }
 }

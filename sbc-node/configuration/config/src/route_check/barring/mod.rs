@@ -57,6 +57,13 @@ impl<'a> Rule<'a> {
         (!shapes.is_empty()).then_some(Rule { index, route, shapes, names_numbers: true })
     }
 
+    /// Follows a call up to the route that would connect it without the rule.
+    fn trace<'p>(&self, prober: &Prober<'p>, call: Call<'_>) -> Trace<'p> {
+        prober.trace_until(call, |index, decision| {
+            index > self.index && !matches!(decision, RouteDecision::Refused(_))
+        })
+    }
+
     fn refuses(&self, trace: &Trace<'_>) -> bool {
         let mut own = trace.matches.iter().filter(|(index, _)| *index == self.index);
         own.any(|(_, decision)| matches!(decision, RouteDecision::Refused(_)))
@@ -219,11 +226,8 @@ impl<'a> RuleProbe<'_, 'a> {
         }
     }
 
-    /// Follows a call up to the route that would connect it without the rule.
     fn trace(&self, call: Call<'_>) -> Trace<'a> {
-        self.prober.trace_until(call, |index, decision| {
-            index > self.rule.index && !matches!(decision, RouteDecision::Refused(_))
-        })
+        self.rule.trace(self.prober, call)
     }
 
     fn note_barred(&mut self, trace: &Trace<'a>) {
@@ -244,6 +248,12 @@ impl<'a> RuleProbe<'_, 'a> {
     ) -> Option<Leak<'a>> {
         let is_respelt = trace.routed.starts_with('+') != call.number.starts_with('+');
         if !is_respelt || !self.rule.refuses(&self.trace(Call { skips_translation: true, ..call }))
+        {
+            return None;
+        }
+        // A rule for both +53 and 01153 does not mean the national numbers that begin with 01153.
+        if let Some(digits) = call.number.strip_prefix("011")
+            && self.rule.refuses(&self.trace(Call { number: &format!("+{digits}"), ..call }))
         {
             return None;
         }

@@ -159,3 +159,32 @@ fn the_numbers_of_a_pattern_match_it() {
         }
     }
 }
+
+#[test]
+fn a_carriers_prefix_file_is_no_exception_to_barring() {
+    let folder = tempfile::tempdir().unwrap();
+    let is_reported = |source: &str, rows: &str| {
+        std::fs::write(folder.path().join("p.csv"), format!("prefix,target\n{rows}")).unwrap();
+        let routes = format!("{source}prefixes = 'p.csv' / {BAR} / {OUT} / {IN}");
+        let second = "[[group]]\nname = 'cheap'\ntrunks = ['carrier']\n";
+        !warnings(&load(&office_text(NORMALISED, &routes, second), folder.path())).is_empty()
+    };
+    assert!(is_reported("source = 'pbx'; ", "+5,cheap\n"));
+    assert!(is_reported("", "+535,cheap\n+44,cheap\n"));
+    assert!(!is_reported("", "+535,cheap\n"));
+    assert!(!is_reported("", "+5323456789,cheap\n+44,cheap\n"));
+}
+
+#[test]
+fn barring_may_apply_behind_the_pbx_and_list_spellings_of_other_countries() {
+    let to_pbx = "source = 'phones'; target = 'pbx'";
+    assert_warnings(
+        NORMALISED,
+        "",
+        &[
+            (&format!("{to_pbx} / {BAR} / source = 'pbx'; target = 'carrier' / {IN}"), ""),
+            (&format!("{to_pbx} / {BAR} / source = 'boss'; target = 'carrier'"), "\"phones\""),
+            (&format!("ruri = ['+53', '0053', '01153']; reject = 403 / {OUT} / {IN}"), ""),
+        ],
+    );
+}

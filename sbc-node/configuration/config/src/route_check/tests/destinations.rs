@@ -153,3 +153,46 @@ fn emergency_numbers_must_leave_unchanged_from_every_outside_line() {
     let careless = r#"translate-in = { match = '^0?([1-9]\d+)$', replace = "+49$1" }"#;
     assert_warnings(careless, rest, &[(OUT, "rewritten to +49112")]);
 }
+
+#[test]
+fn a_did_behind_the_general_inbound_route_is_found() {
+    let inbound = "source = 'carrier'; target = 'pbx'";
+    let did = "ruri = '+4930555200'; target = 'boss'";
+    let range = "source = 'carrier'; ruri-regex = '^\\+4930555\\d{3}$'; target = 'pbx'";
+    let lost = "route \"route-2\" gets no calls to +4930555200: those from trunk \"carrier\" go to \"pbx\"";
+    assert_warnings(
+        NORMALISED,
+        "",
+        &[
+            (&format!("{inbound} / {did}"), lost),
+            (&format!("{range} / {did}"), lost),
+            (&format!("{did} / {inbound}"), ""),
+            (&format!("{inbound}; hours = '08:00-18:00' / {did}"), ""),
+            (&format!("{inbound}; ruri = '+4930555200' / {did}"), ""),
+        ],
+    );
+    let users = "for-users = true; target = 'phones'";
+    assert_warns_of_alias(&format!("{inbound} / {users}"), "alias +4930555101 of user 101 go to");
+    assert_warns_of_alias(&format!("{users} / {inbound}"), "");
+    assert_warns_of_alias(&format!("{inbound} / source = 'pbx'; {users}"), "");
+}
+
+#[track_caller]
+fn assert_warns_of_alias(routes: &str, words: &str) {
+    assert_warnings(NORMALISED, &user("101", "aliases = '+4930555101'"), &[(routes, words)]);
+}
+
+#[test]
+fn a_route_for_extensions_must_not_keep_emergency_calls_inside() {
+    let out = "source = ['pbx', 'boss', 'phones']; target = 'carrier'";
+    let extensions = "ruri-regex = '^1\\d\\d$'; target = 'pbx'";
+    assert_warnings(
+        NORMALISED,
+        "[admission]\nemergency = ['112']\n",
+        &[
+            (&format!("{extensions} / {out}"), "which has no route for them to a carrier"),
+            (&format!("source = 'phones'; {extensions} / {out}"), ""),
+            (&format!("ruri-regex = '^112$'; target = 'pbx' / {out}"), ""),
+        ],
+    );
+}

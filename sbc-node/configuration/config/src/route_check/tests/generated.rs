@@ -80,10 +80,11 @@ proptest! {
         let config = office(NORMALISED, &routes.join(" / "), "[admission]\nemergency = '112'\n");
         let target = |source, number| destination(&config, source, number).filter(|it| it != "phones");
         let found = warnings(&config);
-        if target("pbx", "+4930123456").as_deref() == Some("carrier") && target("pbx", "112").is_none() {
+        let leaves = |number| target("pbx", number).as_deref() == Some("carrier");
+        if leaves("+4930123456") && !leaves("112") {
             prop_assert!(!found.is_empty());
         }
-        if TRUNKS.iter().all(|source| target(source, "112").is_some()) {
+        if leaves("112") && TRUNKS.iter().all(|source| target(source, "112").is_some()) {
             prop_assert!(found.is_empty(), "{found:?}");
         }
     }
