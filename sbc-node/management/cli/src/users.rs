@@ -295,7 +295,10 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
                 tonic::Code::Unimplemented => refused(&NOT_IN_PLACE),
                 _ => status.into(),
             })?;
-            show_change(json, &reply, |_| println!("changed"))
+            show_change(json, &reply, |reply| {
+                println!("changed");
+                crate::output::warnings(&reply.warnings);
+            })
         }
         Users::Import(import) => import.to_node(&mut client, json).await,
         Users::Export { .. } => export(channel).await,
@@ -448,7 +451,10 @@ fn phrase(settings: &pb::UserSettings) -> String {
 
 async fn put(client: &mut UsersClient<Channel>, row: Row, create: bool, json: bool) -> Done {
     let reply = client.put(request(row, create)).await?;
-    show_change(json, &reply, |_| println!("{}", if create { "added" } else { "changed" }))
+    show_change(json, &reply, |reply| {
+        println!("{}", if create { "added" } else { "changed" });
+        crate::output::warnings(&reply.warnings);
+    })
 }
 
 fn refused(why: &impl ToString) -> Failure {

@@ -26,6 +26,7 @@ use handover::Handovers;
 use hashbrown::{HashMap, HashSet};
 use index::RouteIndex;
 use sbc_base::cidr::Cidr;
+pub use select::RouteDecision;
 use serde::Deserialize;
 
 use super::addresses::PeerAddresses;
