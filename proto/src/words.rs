@@ -3,6 +3,9 @@
 
 use crate::admin::v1::{ClusterNode, ClusterStatusReply, ConfigChange, NodeVerdict};
 
+/// The beginning of the refusal of a change that needs `accept_losses`. The losses follow it.
+pub const LOSSES_REFUSAL: &str = "calls would be lost (--accept-losses permits that): ";
+
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal,)+ }) => {
         $(#[$doc])*

@@ -11,13 +11,15 @@ use crate::access::gate::Gate;
 use crate::access::{cells, guard, login, prefix};
 use crate::assets;
 use crate::pages::edit::account::Account;
+use crate::pages::edit::group::Group;
 use crate::pages::edit::queue::{Queue, RingGroup};
+use crate::pages::edit::route::{self, Barring};
 use crate::pages::edit::rows::{BlockedCaller, Number};
 use crate::pages::edit::trunk::Trunk;
 use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
-    self, accounts, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers,
+    self, accounts, alarms, bans, call, charts, configuration, document, erase, export, live, nodes, numbers,
     overview, quality, queue_report, queue_setup, queues, registrations, routing, search,
     trunk_list, trunks, users, versions,
 };
@@ -76,6 +78,10 @@ fn table() -> Vec<Route> {
         (queue_setup::PATH, Operators(Administer), get(queue_setup::show)),
         ("/change/sound", Operators(Administer), post(queue_setup::remove_sound)),
         (guard::UPLOAD_PATH, Operators(Administer), post(queue_setup::upload)),
+        (document::PATH, Operators(Administer), get(document::show).post(document::submit)),
+        form::<route::Route>(),
+        form::<Barring>(),
+        form::<Group>(),
         form::<Queue>(),
         form::<RingGroup>(),
         form::<Account>(),

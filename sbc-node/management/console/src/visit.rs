@@ -34,39 +34,66 @@ impl Audience {
     }
 }
 
-/// The menu: address, name and audience.
-const VIEWS: &[(&str, &str, Audience)] = &[
-    ("/", "Overview", Operators(Role::View)),
-    ("/search", "Search", Everybody(Role::View)),
-    ("/calls", "Live calls", Everybody(Role::View)),
-    ("/queues", "Queues", Everybody(Role::View)),
-    ("/trunks", "Trunks", Operators(Role::View)),
-    ("/routes", "Routes", Operators(Role::View)),
-    ("/numbers", "Numbers", Everybody(Role::View)),
-    ("/users", "Users", Everybody(Role::View)),
-    ("/registrations", "Registrations", Everybody(Role::View)),
-    ("/bans", "Bans", Operators(Role::View)),
-    ("/blocked-callers", "Blocked callers", Operators(Role::View)),
-    ("/curves", "Charts", Operators(Role::View)),
-    ("/quality", "Quality", Operators(Role::View)),
-    ("/alarms", "Alarms", Operators(Role::View)),
-    ("/nodes", "Nodes", Operators(Role::View)),
-    ("/configuration", "Configuration", Operators(Role::View)),
-    ("/versions", "Versions", Operators(Role::View)),
-    ("/accounts", "Accounts", Operators(Role::Administer)),
+/// An entry of the menu: address, name and audience.
+type View = (&'static str, &'static str, Audience);
+
+/// The groups of the menu, each with its heading.
+const MENU: &[(&str, &[View])] = &[
+    ("Monitoring", &[
+        ("/", "Overview", Operators(Role::View)),
+        ("/curves", "Charts", Operators(Role::View)),
+        ("/quality", "Quality", Operators(Role::View)),
+        ("/alarms", "Alarms", Operators(Role::View)),
+    ]),
+    ("Calls", &[
+        ("/search", "Search", Everybody(Role::View)),
+        ("/calls", "Live calls", Everybody(Role::View)),
+        ("/queues", "Queues", Everybody(Role::View)),
+    ]),
+    ("Routing", &[
+        ("/trunks", "Trunks", Operators(Role::View)),
+        ("/routes", "Routes", Operators(Role::View)),
+        ("/numbers", "Numbers", Everybody(Role::View)),
+    ]),
+    ("Phones", &[
+        ("/users", "Users", Everybody(Role::View)),
+        ("/registrations", "Registrations", Everybody(Role::View)),
+    ]),
+    ("Security", &[
+        ("/bans", "Bans", Operators(Role::View)),
+        ("/blocked-callers", "Blocked callers", Operators(Role::View)),
+    ]),
+    ("System", &[
+        ("/nodes", "Nodes", Operators(Role::View)),
+        ("/configuration", "Configuration", Operators(Role::View)),
+        ("/versions", "Versions", Operators(Role::View)),
+        ("/accounts", "Accounts", Operators(Role::Administer)),
+    ]),
 ];
+
+/// The entries of one group of the menu that a person may use.
+pub(crate) struct MenuGroup {
+    pub(crate) heading: &'static str,
+    /// Addresses and names.
+    pub(crate) views: Vec<(&'static str, &'static str)>,
+}
 
 /// The views that show all cells of a fleet together.
 pub(crate) const MERGED_VIEWS: [&str; 4] = ["/", "/search", "/calls", "/alarms"];
 
 /// The addresses at which the pages begin that change something which all cells should have alike.
-const SHARED_PAGES: [&str; 10] = [
+const SHARED_PAGES: [&str; 15] = [
+    "/routes",
     "/trunks",
     "/numbers",
     "/blocked-callers",
     "/versions",
     "/queues/setup",
     "/edit/trunk",
+    "/edit/group",
+    "/edit/route",
+    "/edit/barring",
+    "/edit/document",
     "/edit/number",
     "/edit/blocked-caller",
     "/edit/queue",
@@ -166,9 +193,8 @@ impl Visit {
             let tone = if outcome.is_done { Tone::Good } else { Tone::Bad };
             Note::new(tone, outcome.text.as_str())
         });
-        let views = VIEWS.iter().filter(|(.., audience)| self.is_in(*audience));
         Frame {
-            views: views.map(|(address, name, _)| (*address, *name)).collect(),
+            menu: self.menu(),
             view,
             title: title.into(),
             account: self.ask.person.account.clone(),
@@ -183,6 +209,15 @@ impl Visit {
             now: Time::short(unix_ms()).into(),
             is_live: true,
         }
+    }
+
+    fn menu(&self) -> Vec<MenuGroup> {
+        let groups = MENU.iter().map(|(heading, views)| {
+            let permitted = views.iter().filter(|(.., audience)| self.is_in(*audience));
+            let views = permitted.map(|(address, name, _)| (*address, *name)).collect();
+            MenuGroup { heading, views }
+        });
+        groups.filter(|group| !group.views.is_empty()).collect()
     }
 
     /// The links to the same view of each cell.
@@ -221,7 +256,7 @@ impl Visit {
 
 /// The data that `base.html` shows around every page.
 pub(crate) struct Frame {
-    pub(crate) views: Vec<(&'static str, &'static str)>,
+    pub(crate) menu: Vec<MenuGroup>,
     pub(crate) view: &'static str,
     pub(crate) title: String,
     pub(crate) account: String,

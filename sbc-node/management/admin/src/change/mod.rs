@@ -21,7 +21,7 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::Versions;
 use sbc_config::portal::taken_sources;
 use sbc_proto::admin::v1 as pb;
-use sbc_proto::words::{ProblemDocument, VerdictState};
+use sbc_proto::words::{LOSSES_REFUSAL, ProblemDocument, VerdictState};
 use sbc_runtime::Context;
 use sbc_runtime::names;
 use sbc_runtime::numbers::{NextVersion, RowCommit};
@@ -272,8 +272,7 @@ impl Attempts<'_> {
         }
         if !self.options.accept_losses && !losses.is_empty() {
             let losses = losses.join("; ");
-            change.refusal =
-                format!("calls would be lost (--accept-losses permits that): {losses}");
+            change.refusal = format!("{LOSSES_REFUSAL}{losses}");
         }
         change.changes = std::mem::take(&mut trial.changes);
         Ok((change, Some(trial)))

@@ -1,13 +1,13 @@
-//! `Entries`: single queues, ring groups and sounds of the operator's document, for forms. Each change is a
-//! version like any other (`change/`).
+//! `Entries`: single trunks, groups, routes, queues, ring groups and sounds of the operator's document, for
+//! forms. Each change is a version like any other (`change/`).
 
 mod audio;
+mod edit;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sbc_config::documents::entries::{self, EntryError, Keys, Section};
-use sbc_config::documents::split;
+use sbc_config::documents::entries::{self, Keys, Section};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::entries_server::Entries;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions};
@@ -17,12 +17,14 @@ use sbc_versions::Bundle;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use self::edit::{EntryEdit, put, section_named, status_of};
 use crate::blocking::off_thread;
 use crate::service::service;
+use crate::versions::outcome;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = audio::FILE_BYTES_MAX + (1 << 20);
-/// The longest keys of one entry.
-const JSON_BYTES_MAX: usize = 256 << 10;
+/// The sections of a list whose request names none.
+const DEFAULT_SECTIONS: [Section; 3] = [Section::Queue, Section::RingGroup, Section::Sound];
 
 /// Limits the files that are decoded at once. Further ones are refused.
 static UPLOADS: Semaphore = Semaphore::const_new(2);
@@ -30,6 +32,7 @@ static UPLOADS: Semaphore = Semaphore::const_new(2);
 service! {
     Entries {
         fn list(pb::ListEntriesRequest) -> pb::ListEntriesReply = view() => Denied;
+        fn plan(pb::ChangeEntryRequest) -> pb::ConfigChange = administer(outcome, Full) => Denied;
         fn change(pb::ChangeEntryRequest) -> pb::ChangeEntryReply =
             administer(done, Full) => Denied;
         fn upload(pb::UploadSoundRequest) -> pb::ChangeEntryReply =
@@ -40,21 +43,19 @@ service! {
 fn off() -> Status {
     Status::failed_precondition(
         "this node runs its own file: edit the file and reload, or set configuration = \"cluster\" \
-         in [node] to change queues, groups and sounds one by one",
+         in [node] to change the configuration by forms",
     )
-}
-
-fn status_of(error: EntryError) -> Status {
-    match error {
-        EntryError::Unreadable => Status::internal(error.to_string()),
-        EntryError::Value(why) => Status::invalid_argument(why),
-    }
 }
 
 async fn list(
     context: Arc<Context>,
-    _: pb::ListEntriesRequest,
+    request: pb::ListEntriesRequest,
 ) -> Result<pb::ListEntriesReply, Status> {
+    let named = request.sections.iter().map(|name| section_named(name));
+    let mut named = named.collect::<Result<Vec<_>, _>>()?;
+    if named.is_empty() {
+        named.extend(DEFAULT_SECTIONS);
+    }
     let versions = context.follower.followed_cluster().ok_or_else(off)?.versions.read();
     let running = context.running.load_full();
     off_thread(move || {
@@ -62,7 +63,7 @@ async fn list(
         let bundle = bundle.transpose().map_err(|error| Status::unavailable(error.to_string()))?;
         let document = bundle.as_ref().or(running.sources.seed()).map_or("", |it| &it.document);
         let mut reply = pb::ListEntriesReply { version: versions.number(), entries: Vec::new() };
-        for section in Section::ALL {
+        for section in Section::ALL.into_iter().filter(|section| named.contains(section)) {
             for (name, keys) in entries::read(document, section).map_err(status_of)? {
                 let json = serde_json::Value::Object(keys).to_string();
                 let section = section.as_str().to_owned();
@@ -74,37 +75,25 @@ async fn list(
     .await
 }
 
-async fn change(
+async fn plan(
     context: Arc<Context>,
-    pb::ChangeEntryRequest { section, name, action, json, parent }: pb::ChangeEntryRequest,
-) -> Result<pb::ChangeEntryReply, Status> {
-    let section = Section::ALL.into_iter().find(|own| own.as_str() == section);
-    let section = section
-        .ok_or_else(|| Status::invalid_argument("a section is queue, ring-group or sound"))?;
-    let keys = match action.as_str() {
-        "remove" => None,
-        // Its key `file` could name any file of the node.
-        "add" | "replace" if section == Section::Sound => {
-            return Err(Status::invalid_argument("a sound is uploaded"));
-        }
-        "add" | "replace" => Some(keys_in(&json)?),
-        _ => return Err(Status::invalid_argument("an action is add, replace or remove")),
-    };
-    let message = format!("{action} {} {name:.64}", section.as_str());
-    let edit = move |bundle: &mut Bundle| {
-        let all = entries::read(&bundle.document, section).map_err(status_of)?;
-        match (all.iter().any(|(own, _)| *own == name), action == "add") {
-            (true, true) => Err(Status::already_exists(format!("{name:?} exists already"))),
-            (false, false) => Err(Status::not_found(format!("no {} {name:?}", section.as_str()))),
-            (_, _) => put(bundle, section, &name, keys.as_ref()),
-        }
-    };
-    commit(&context, message, parent, edit).await
+    request: pb::ChangeEntryRequest,
+) -> Result<pb::ConfigChange, Status> {
+    let parent = request.parent;
+    let edit = EntryEdit::new(request)?;
+    let options =
+        ChangeOptions { parent, dry_run: true, accept_losses: true, ..options(edit.message()) };
+    submit(&context, options, move |bundle| edit.apply(bundle)).await
 }
 
-fn keys_in(json: &str) -> Result<Keys, Status> {
-    let keys = serde_json::from_str(json).ok().filter(|_| json.len() <= JSON_BYTES_MAX);
-    keys.ok_or_else(|| Status::invalid_argument("the keys are a JSON object of 256 KiB at most"))
+async fn change(
+    context: Arc<Context>,
+    request: pb::ChangeEntryRequest,
+) -> Result<pb::ChangeEntryReply, Status> {
+    let pb::ChangeEntryRequest { parent, accept_losses, .. } = request;
+    let edit = EntryEdit::new(request)?;
+    let options = ChangeOptions { parent, accept_losses, ..options(edit.message()) };
+    submit(&context, options, move |bundle| edit.apply(bundle)).await.map(reply_of)
 }
 
 async fn upload(
@@ -131,30 +120,20 @@ async fn upload(
         let keys = Keys::from_iter([("file".to_owned(), path.into())]);
         put(bundle, Section::Sound, &name, Some(&keys))
     };
-    commit(&context, message, None, edit).await
+    submit(&context, options(message), edit).await.map(reply_of)
 }
 
-/// Writes an entry, and drops the files that the document no longer names.
-fn put(
-    bundle: &mut Bundle,
-    section: Section,
-    name: &str,
-    keys: Option<&Keys>,
-) -> Result<(), Status> {
-    bundle.document = entries::write(&bundle.document, section, name, keys).map_err(status_of)?;
-    let named = split(&bundle.document).map_err(|_| status_of(EntryError::Unreadable))?.files;
-    bundle.files.retain(|path, _| named.contains_key(path));
-    Ok(())
-}
-
-async fn commit(
-    context: &Context,
-    message: String,
-    parent: Option<u64>,
-    edit: impl Fn(&mut Bundle) -> Result<(), Status> + Send + Sync + 'static,
-) -> Result<pb::ChangeEntryReply, Status> {
+fn options(message: String) -> ChangeOptions {
     let authorship = audit::authorship(Origin::Operator, message);
-    let options = ChangeOptions { parent, authorship, ..ChangeOptions::default() };
+    ChangeOptions { authorship, ..ChangeOptions::default() }
+}
+
+/// Plans or makes a change. A refusal by a node or by the replay is an error.
+async fn submit(
+    context: &Context,
+    options: ChangeOptions,
+    edit: impl Fn(&mut Bundle) -> Result<(), Status> + Send + Sync + 'static,
+) -> Result<pb::ConfigChange, Status> {
     let edit = move |bundle: &mut Bundle| edit(bundle).map(|()| Vec::new());
     let change = context.change(edit, options).await.map_err(|error| match error {
         ChangeError::Off(_) => off(),
@@ -165,6 +144,10 @@ async fn commit(
         let problem = change.nodes.iter().find_map(|node| node.problems.first());
         return Err(Status::invalid_argument(problem.map_or(&change.refusal, |it| &it.message)));
     }
+    Ok(change)
+}
+
+fn reply_of(change: pb::ConfigChange) -> pb::ChangeEntryReply {
     let notes = change.shortfall().into_iter().chain(change.notes).collect();
-    Ok(pb::ChangeEntryReply { version: change.version, notes })
+    pb::ChangeEntryReply { version: change.version, notes }
 }

@@ -456,8 +456,11 @@ pub(crate) async fn export(
     let versions = store.read();
     let version = if request.version == 0 { versions.number() } else { request.version };
     off_thread(move || {
-        let Bundle { document, provisioned, files } =
+        let Bundle { document, provisioned, mut files } =
             without_secrets(&kept_or_former(&store, &versions, version)?);
+        if request.without_files {
+            files.clear();
+        }
         let files = files.into_iter().map(|(path, data)| pb::VersionFile { path, data }).collect();
         Ok(pb::ExportVersionReply { version, document, provisioned, files })
     })

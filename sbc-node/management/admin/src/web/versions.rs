@@ -51,7 +51,8 @@ async fn version(
     Extension(login): Extension<Login>,
     Path(version): Path<u64>,
 ) -> Result<Response, Fault> {
-    let reply = service::gate::export(login, pb::ExportVersionRequest { version }).await?;
+    let request = pb::ExportVersionRequest { version, without_files: false };
+    let reply = service::gate::export(login, request).await?;
     let (mut texts, mut others) = (Map::new(), Map::new());
     for pb::VersionFile { path, data } in reply.files {
         match str::from_utf8(&data) {

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::config_client::ConfigClient;
+use sbc_proto::admin::v1::versions_client::VersionsClient;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
@@ -27,6 +28,8 @@ struct Page<'a> {
     nodes: Choices,
     node: &'a str,
     may_reload: bool,
+    /// The cluster keeps the shared sections, and the node's file has only the settings of its machine.
+    has_versions: bool,
     /// The text that was checked instead of the node's file.
     draft: &'a str,
     check: Option<Check>,
@@ -130,11 +133,13 @@ async fn page(visit: &Visit, node: &str, draft: &str, check: Option<Check>) -> R
     });
     let source =
         running.as_ref().map(|own| code(&own.path) + ", loaded " + Time::short(own.loaded_ms));
+    let versions = visit.ask.one(node, rpc!(VersionsClient.list(pb::ListVersionsRequest {}))).await;
     let page = Page {
         frame: visit.frame("/configuration", "Configuration").still(),
         nodes: Choices { name: "Node", choices: choices.collect() },
         node,
         may_reload: visit.may(Role::Administer),
+        has_versions: versions.is_some_and(|versions| versions.running > 0),
         draft,
         check,
         source: source.unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! The views, one file for each. A handler asks the nodes, and then fills its template.
 //!
-//! `calls`, `listing`, `marks`, `period` and `totals` hold the parts that several views share. `edit` has
+//! `calls`, `listing`, `marks`, `period`, `plan` and `totals` hold the parts that several views share. `edit` has
 //! the forms.
 
 pub(crate) mod accounts;
@@ -10,6 +10,7 @@ pub(crate) mod call;
 mod calls;
 pub(crate) mod charts;
 pub(crate) mod configuration;
+pub(crate) mod document;
 pub(crate) mod edit;
 pub(crate) mod erase;
 pub(crate) mod export;
@@ -20,6 +21,7 @@ pub(crate) mod nodes;
 pub(crate) mod numbers;
 pub(crate) mod overview;
 mod period;
+mod plan;
 pub(crate) mod quality;
 pub(crate) mod queue_report;
 pub(crate) mod queue_setup;

@@ -10,7 +10,8 @@ use sbc_proto::admin::v1::entries_client::EntriesClient;
 use serde::Deserialize;
 use tonic::Status;
 
-use super::edit::queue::{Queue, RingGroup, entries, summary};
+use super::edit::entry;
+use super::edit::queue::{Queue, RingGroup};
 use super::edit::{SAVE_WITHIN, Subject};
 use super::refusal::{explanation, http_status};
 use crate::access::guard::Upload;
@@ -34,7 +35,7 @@ struct Page {
 }
 
 pub(crate) async fn show(visit: Visitor) -> Response {
-    let all = match entries(&visit.ask).await {
+    let all = match entry::list(&visit.ask, &["queue", "ring-group", "sound"]).await {
         Ok(reply) => reply.entries,
         Err(status) => {
             return visit.problem(http_status(&status), "No forms", explanation(&status));
@@ -59,6 +60,10 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         sounds,
     };
     respond(StatusCode::OK, &page)
+}
+
+fn summary(own: &pb::DocumentEntry, key: &str) -> String {
+    entry::summary(&serde_json::from_str(&own.json).unwrap_or_default(), key)
 }
 
 fn fill<'a, S: Subject>(

@@ -1,24 +1,28 @@
-//! The routes of one node, and the route tester.
+//! The routes of one node, the failover groups, and the route tester.
 
 use askama::Template;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
+use sbc_files::names::Filter;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::routes_client::RoutesClient;
 use serde::Deserialize;
 
+use super::edit::entry;
+use super::edit::group::{self, Group};
+use super::edit::route::{Barring, Route};
 use super::listing::Listing;
-use super::{calls, trunks};
+use super::{calls, trunks, versions};
 use crate::ask::{Ask, rpc};
 use crate::show::inline::{Inline, badge, code, join, link, text};
 use crate::show::pager::{PAGE_ROWS, Pager};
 use crate::show::table::{Choices, Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visitor};
+use crate::visit::{Frame, Visit, Visitor};
 
-const PATH: &str = "/routes";
+pub(super) const PATH: &str = "/routes";
 /// There is a step for each route that does not fit. The decision is in the last ones.
 const STEPS_SHOWN: usize = 40;
 
@@ -35,6 +39,10 @@ struct Page<'a> {
     summary: String,
     rows: Table,
     pager: Pager,
+    /// The links to the empty forms.
+    add_route: Inline,
+    add_group: Inline,
+    groups: Option<Table>,
 }
 
 /// The call that the tester routes.
@@ -72,6 +80,9 @@ pub(crate) async fn show(
         trunks::names(ask, &trial.source),
         trial.run(ask, node)
     );
+    let may_edit = versions::may_edit(&visit).await;
+    let names = if may_edit { entry::names(ask, "route").await } else { Vec::new() };
+    let groups = groups(&visit, &listing).await;
     let total = reply.as_ref().map(|reply| reply.total);
     let page = Page {
         frame: visit.frame(PATH, "Routes").still(),
@@ -82,7 +93,13 @@ pub(crate) async fn show(
         listing: &listing,
         label: "Route, trunk, group or prefix",
         summary: listing.summary(ask, total, "route"),
-        rows: reply.map_or(table(&[]).unknown(), |reply| table(&reply.routes)),
+        rows: match reply {
+            Some(reply) => table(&visit, &reply.routes, &names),
+            None => table(&visit, &[], &[]).unknown(),
+        },
+        add_route: visit.link_to_add::<Route>() + visit.link_to_add::<Barring>(),
+        add_group: visit.link_to_add::<Group>(),
+        groups: (may_edit || !groups.is_empty()).then_some(groups),
         pager: listing.pager(PATH, total.unwrap_or(0)),
     };
     respond(StatusCode::OK, &page)
@@ -157,17 +174,43 @@ fn targets(targets: &[pb::RouteTarget]) -> Table {
     table
 }
 
-fn table(routes: &[pb::RouteInfo]) -> Table {
-    let titles = ["Order", "Route", "Conditions", "Target", "Number"];
+/// `names` has the routes of the operator's document, if the person may change them.
+fn table(visit: &Visit, routes: &[pb::RouteInfo], names: &[String]) -> Table {
+    let titles = ["Order", "Route", "Conditions", "Target", "Number", ""];
     let table = Table::new(&titles, "There is no such route.").wide(2);
-    let mut table = table.narrow(&[0, 1, 3], &[2, 4]);
+    let mut table = table.narrow(&[0, 1, 3], &[2, 4, 5]);
     for route in routes {
         let conditions = match route.conditions.as_slice() {
             [] => text("any request"),
             conditions => join(conditions.iter().map(condition), "; "),
         };
         let place = text(format!("{}.", route.place));
-        table.row([place, text(&route.name), conditions, target(route), number(route)]);
+        let change = link_to_form(visit, route, names);
+        table.row([place, text(&route.name), conditions, target(route), number(route), change]);
+    }
+    table
+}
+
+fn link_to_form(visit: &Visit, route: &pb::RouteInfo, names: &[String]) -> Inline {
+    // Names need not be unique, so the position finds the entry. The node may run another version.
+    let name = names.get((route.place as usize).saturating_sub(1));
+    match name.filter(|name| name.split('#').next() == Some(route.name.as_str())) {
+        Some(name) if route.reject != 0 => visit.link_to_change::<Barring>(name),
+        Some(name) => visit.link_to_change::<Route>(name),
+        None => Inline::default(),
+    }
+}
+
+/// The first groups that fit the filter.
+async fn groups(visit: &Visit, listing: &Listing) -> Table {
+    let mut table = Table::new(&["Group", "Trunks", "Order", ""], "There is no such group.").wide(1);
+    let filter = Filter::new(&listing.filter());
+    let all = group::all(&visit.ask).await;
+    let rows = all.iter().map(|(name, keys)| (name, entry::summary(keys, "trunks"), keys));
+    let fitting = rows.filter(|(name, trunks, _)| filter.fits(name) || filter.fits(trunks));
+    for (name, trunks, keys) in fitting.take(PAGE_ROWS as usize) {
+        let order = text(entry::summary(keys, "order"));
+        table.row([text(name), text(trunks), order, visit.link_to_change::<Group>(name)]);
     }
     table
 }

@@ -13,12 +13,13 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use sbc_record::peers::WAITING_ROOM_TRUNK;
 use serde::Deserialize;
 use tonic::Code;
 
 use super::edit::{self, Subject as _, rows::Number};
 use super::period::{Period, PeriodQuery, RangeFields};
-use super::{marks, totals};
+use super::{marks, totals, versions};
 use crate::ask::{Ask, rpc};
 use crate::show::chart::Chart;
 use crate::show::inline::{Inline, badge, code, join, link, state, text};
@@ -204,7 +205,7 @@ pub(crate) async fn show(
     let page = TrunkPage {
         range: period.fields(),
         periods: period.choices(&address::trunk(&name), &[]),
-        buttons: buttons(&visit, &name, trunk),
+        buttons: buttons(&visit, &name, trunk) + link_to_form(&visit, &name).await,
         facts: facts(trunk, numbers),
         peers: peers(&name, trunk, &expiries),
         registrations: registrations(trunk),
@@ -240,7 +241,14 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
         let question = format!("Disable {name}? It then carries no new calls, in or out.");
         buttons = buttons + button("Disable", "disable", &question);
     }
-    buttons + visit.link_to_change::<edit::trunk::Trunk>(name)
+    buttons
+}
+
+async fn link_to_form(visit: &Visit, name: &str) -> Inline {
+    if name == WAITING_ROOM_TRUNK || !versions::may_edit(visit).await {
+        return Inline::default();
+    }
+    visit.link_to_change::<edit::trunk::Trunk>(name)
 }
 
 /// The first of the numbers that are provisioned for a trunk, and a link to all of them.

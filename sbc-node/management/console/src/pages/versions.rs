@@ -10,6 +10,7 @@ use axum::response::Response;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::versions_client::VersionsClient;
+use sbc_proto::words::LOSSES_REFUSAL;
 use serde::Deserialize;
 use tonic::{Code, Status};
 
@@ -23,7 +24,7 @@ use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 use crate::visit::{Frame, Visit, Visitor, back_to};
 
-const PATH: &str = "/versions";
+pub(super) const PATH: &str = "/versions";
 const CHANGE: &str = "/change/version";
 /// A rollback returns when every living node runs it.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ const LINES_MAX: usize = 2_000;
 /// The name of the provisioned trunks and groups among the differences.
 const PROVISIONED: &str = "provisioned";
 const PLAIN_FILES: &str = "each node runs its own file, so there are no versions and no forms for \
-    trunks. To turn them on, set `configuration = \"cluster\"` in `[node]` of each node, and run \
+    trunks and routes. To turn them on, set `configuration = \"cluster\"` in `[node]` of each node, and run \
     `sbcctl config reload --cluster`. A single node needs a `[cluster]` section first";
 
 /// The kept versions, the one in force first.
@@ -45,6 +46,11 @@ pub(super) async fn all(ask: &Ask) -> Result<pb::ListVersionsReply, Status> {
         Err(status) if status.code() != Code::FailedPrecondition => Err(status),
         Ok(_) | Err(_) => Err(Status::failed_precondition(PLAIN_FILES)),
     }
+}
+
+/// Whether the person may change the operator's document: a form for it needs the role, and versions.
+pub(super) async fn may_edit(visit: &Visit) -> bool {
+    visit.may(Role::Administer) && all(&visit.ask).await.is_ok()
 }
 
 /// A note about the version that waits for its confirmation, for the overview and the alarms.
@@ -69,7 +75,7 @@ fn waiting(visit: &Visit, versions: &[pb::ConfigVersion]) -> Option<Note> {
     Some(Note::new(Tone::Warn, what).advice(advice))
 }
 
-fn address_of(version: u64) -> String {
+pub(super) fn address_of(version: u64) -> String {
     format!("{PATH}/{version}")
 }
 
@@ -263,6 +269,8 @@ pub(crate) struct Change {
     version: String,
     /// The version that was in force when the page was made.
     parent: String,
+    /// Not empty once the person has seen the losses of a rollback, and accepts them.
+    losses: String,
 }
 
 pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
@@ -272,7 +280,14 @@ pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Respon
             ("confirm", Ok(version @ 1..), _) => {
                 (change.back.as_str(), confirm(ask, version).await)
             }
-            ("rollback", Ok(version), Ok(parent)) => (PATH, roll_back(ask, version, parent).await),
+            ("rollback", Ok(version), Ok(parent)) => {
+                match roll_back(ask, version, parent, !change.losses.is_empty()).await {
+                    Ok(reply) if reply.refusal.starts_with(LOSSES_REFUSAL) => {
+                        return losses_page(&visit, &change, &reply.refusal);
+                    }
+                    reply => (PATH, reply.and_then(|reply| rolled_back(version, &reply))),
+                }
+            }
             _ => (PATH, Err("The form names no action and version.".to_owned())),
         };
     back_to(page, result)
@@ -284,10 +299,29 @@ async fn confirm(ask: &Ask, version: u64) -> Result<String, String> {
     Ok(format!("Version {version} is confirmed, and stays."))
 }
 
-async fn roll_back(ask: &Ask, version: u64, seen: u64) -> Result<String, String> {
+/// Asks whether to roll back although calls would be lost.
+fn losses_page(visit: &Visit, change: &Change, refusal: &str) -> Response {
+    let losses = words::sentence(refusal.trim_start_matches(LOSSES_REFUSAL));
+    let fields = [
+        ("action", "rollback"),
+        ("version", &change.version),
+        ("parent", &change.parent),
+        ("losses", "accepted"),
+    ];
+    let button = visit.button(CHANGE, "Roll back and accept the losses", &fields, "");
+    let note = Note::new(Tone::Bad, format!("Nothing has been changed yet. {losses}"));
+    visit.problem(StatusCode::OK, "Calls would be lost", note.advice(button))
+}
+
+async fn roll_back(
+    ask: &Ask,
+    version: u64,
+    seen: u64,
+    accept_losses: bool,
+) -> Result<pb::ConfigChange, String> {
     let failed = |status: Status| words::sentence(status.message());
     let request =
-        |parent| pb::RollbackRequest { version, parent: Some(parent), ..Default::default() };
+        |parent| pb::RollbackRequest { version, parent: Some(parent), accept_losses, ..Default::default() };
     let mut reply =
         ask.patiently(rpc!(VersionsClient.rollback(request(seen))), CHANGE_WITHIN).await;
     if reply.as_ref().is_err_and(|status| status.code() == Code::Aborted) {
@@ -302,7 +336,10 @@ async fn roll_back(ask: &Ask, version: u64, seen: u64) -> Result<String, String>
         reply =
             ask.patiently(rpc!(VersionsClient.rollback(request(since.to))), CHANGE_WITHIN).await;
     }
-    let reply = reply.map_err(failed)?;
+    reply.map_err(failed)
+}
+
+fn rolled_back(version: u64, reply: &pb::ConfigChange) -> Result<String, String> {
     if !reply.refusal.is_empty() {
         let problem = reply.nodes.iter().find_map(|own| Some((&own.node, own.problems.first()?)));
         let problem = problem.map(|(node, problem)| format!(" Node {node}: {}.", problem.message));

@@ -7,7 +7,11 @@ use tonic::Status;
 
 use crate::browser::{Browser, Page, Site};
 
-const FORMS: [&str; 6] = [
+const FORMS: [&str; 10] = [
+    "/edit/document",
+    "/edit/route",
+    "/edit/barring",
+    "/edit/group",
     "/edit/queue",
     "/edit/ring-group",
     "/edit/trunk",
@@ -18,7 +22,7 @@ const FORMS: [&str; 6] = [
 const PROVISION: &str = "Provisioning/Provision";
 
 /// The hash of the stored values that a form carries.
-fn seen(form: &Page) -> String {
+pub(crate) fn seen(form: &Page) -> String {
     form.html.split_once(r#"name="seen" value=""#).unwrap().1[..64].to_owned()
 }
 
@@ -43,7 +47,7 @@ async fn only_an_administrator_with_the_token_of_the_session_uses_a_form() {
         operator.submit(path, &fields).await.says(403, "This needs the role administer");
         administrator.post(path, &fields).await.says(403, "belongs to another session");
     }
-    for list in ["/trunks", "/trunks/alpha", "/numbers", "/blocked-callers", "/users"] {
+    for list in ["/routes", "/trunks", "/trunks/alpha", "/numbers", "/blocked-callers", "/users"] {
         assert!(!operator.get(list).await.html.contains("/edit/"), "{list}");
         assert!(administrator.get(list).await.html.contains("/edit/"), "{list}");
     }

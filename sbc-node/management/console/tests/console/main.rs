@@ -9,6 +9,7 @@ mod fleet;
 mod forms;
 mod health;
 mod oidc;
+mod plans;
 mod provider;
 mod proxy;
 mod sample;

@@ -48,9 +48,12 @@ fn teach_queues(node: &FakeNode) {
             entry("queue", "600", json!({ "agents": ["10", "11"], "fallback": hostile("") })),
             entry("ring-group", "500", json!({ "members": "10", "fallback": hostile("") })),
             entry("sound", "music", json!({ "file": "music.wav" })),
+            entry("route", "out", json!({ "source": hostile(""), "target": "alpha" })),
+            entry("route", "bar", json!({ "source": "pbx", "ruri": "+53", "reject": 403 })),
         ];
         Ok(pb::ListEntriesReply { version: 42, entries })
     });
+    node.on("Entries/Plan", |_: pb::ChangeEntryRequest| Ok(pb::ConfigChange::default()));
     node.on("Entries/Change", |_: pb::ChangeEntryRequest| Ok(pb::ChangeEntryReply::default()));
     node.on("Entries/Upload", |_: pb::UploadSoundRequest| Ok(pb::ChangeEntryReply::default()));
 }
@@ -397,6 +400,9 @@ fn teach_provisioning(node: &FakeNode) {
     node.on("Versions/Diff", |_: pb::DiffVersionsRequest| {
         let file = pb::FileDifference { name: "document".into(), text: hostile("-a = 1\n+a = 2") };
         Ok(pb::DiffVersionsReply { from: 41, to: 42, files: vec![file] })
+    });
+    node.on("Versions/Export", |_: pb::ExportVersionRequest| {
+        Ok(pb::ExportVersionReply { version: 42, document: hostile("# "), ..Default::default() })
     });
     node.on("Provisioning/ListProvisioned", |request: pb::ListProvisionedRequest| {
         let credentials = json!([{ "realm": "r", "username": "u", "password": "<secret>" }]);

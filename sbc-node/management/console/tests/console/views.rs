@@ -9,7 +9,7 @@ use crate::browser::Site;
 use crate::sample::{HOSTILE, PAST_CALL};
 
 /// Each view, with words that it makes of the sample.
-const VIEWS: [(&str, &str); 33] = [
+const VIEWS: [(&str, &str); 37] = [
     ("/", "Calls now 14"),
     ("/search?q=4930123", "Trunk alpha does not allow this call."),
     ("/search?q=192.0.2.66", "192.0.2.66 is banned: it behaved like a scanner."),
@@ -41,6 +41,10 @@ const VIEWS: [(&str, &str); 33] = [
     ("/edit/queue?name=600", "Change queue 600"),
     ("/edit/ring-group?name=500", "Change ring group 500"),
     ("/edit/trunk?name=acme", "Change trunk acme"),
+    ("/edit/group?name=acme", "Change failover group acme"),
+    ("/edit/route?name=out", "Unchanged: 1 of 2"),
+    ("/edit/barring?name=bar", "Change barring rule bar"),
+    ("/edit/document", "Shared configuration, version 42"),
     ("/edit/number?name=1", "Change number +4930555*"),
     ("/edit/blocked-caller?name=1", "Change blocked caller +49666"),
 ];

@@ -4,6 +4,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::accounts_client::AccountsClient;
 use tonic::Status;
 
+use super::choices::Choices;
 use super::field::{Field, Kind, NAME, Values};
 use super::{Original, Refusal, SAVE_WITHIN, Subject};
 use crate::ask::{Ask, rpc};
@@ -19,7 +20,8 @@ impl Subject for Account {
         Field::text(NAME, "Name", ""),
         Field::text("password", "Password", "Each change needs one, and ends the sessions.")
             .of(Kind::Password),
-        Field::text("role", "Role", "`view`, `operate` or `administer`"),
+        Field::text("role", "Role", "`operate` can change calls, and `administer` also the configuration.")
+            .select(Choices::Words(&["view", "operate", "administer"])),
         Field::text("tenant", "Tenant", "The one domain that it sees. Empty: it sees everything."),
         Field::text("recordings", "May hear recordings", "").of(Kind::Checkbox),
     ];
@@ -36,8 +38,8 @@ impl Subject for Account {
         Ok(Original { values, ..Original::default() })
     }
 
-    async fn check_setup(ask: &Ask) -> Result<(), Status> {
-        all(ask).await.map(drop)
+    async fn defaults(ask: &Ask) -> Result<Values, Status> {
+        all(ask).await.map(|_| Values::default())
     }
 
     async fn save(
@@ -61,7 +63,7 @@ impl Subject for Account {
         Ok(Vec::new())
     }
 
-    async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
+    async fn remove(ask: &Ask, _: &Values, stored: &Original) -> Result<Vec<String>, Refusal> {
         let request = pb::RemoveAccountRequest { name: stored.values.get(NAME).to_owned() };
         ask.patiently(rpc!(AccountsClient.remove(request)), SAVE_WITHIN).await?;
         Ok(Vec::new())

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::choices::{Choice, Choices};
+use super::notation::{Notation, words};
 use crate::show::inline::{Inline, code, prose, text};
 
 /// The field that names the thing.
 pub(super) const NAME: &str = "name";
+/// With more choices than this, a field takes a list of names as text.
+const CHECKBOXES_MAX: usize = 40;
+const SPARE_ITEMS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -16,40 +21,100 @@ pub(crate) enum Kind {
     Password,
     Json,
     Checkbox,
-    /// Text, for which the browser suggests the classes that trunks have.
-    Class,
-    /// Text, for which the browser suggests the names of trunks.
-    Trunk,
-    /// Text, for which the browser suggests the names of sounds.
-    Sound,
-    /// Text, for which the browser suggests these words.
-    Choice(&'static [&'static str]),
     Lines,
+    /// One of the choices.
+    Select(Choices),
+    /// Any number of the choices.
+    Several(Choices),
+    /// Any number of the choices, in an order that matters.
+    Sequence(Choices),
 }
 
 pub(crate) struct Field {
-    /// Also the key by which a node's messages name it.
     pub(super) name: &'static str,
     pub(super) label: &'static str,
     /// Backticks enclose examples.
     pub(super) hint: &'static str,
     pub(super) kind: Kind,
+    /// The heading of the section that begins with this field; empty for all other fields.
+    pub(super) section: &'static str,
+    /// The key that it edits in an entry of the configuration, such as `codecs.allow`.
+    pub(super) key: Option<&'static str>,
+    pub(super) notation: Notation,
+    /// Emptying the field removes the whole table that contains its key.
+    pub(super) enables_table: bool,
 }
 
 impl Field {
     pub(super) const fn text(name: &'static str, label: &'static str, hint: &'static str) -> Field {
-        Field { name, label, hint, kind: Kind::Text }
+        Field {
+            name,
+            label,
+            hint,
+            kind: Kind::Text,
+            section: "",
+            key: Some(name),
+            notation: Notation::Text,
+            enables_table: false,
+        }
     }
 
     pub(super) const fn of(self, kind: Kind) -> Field {
         Field { kind, ..self }
     }
+
+    pub(super) const fn checkbox(self) -> Field {
+        self.of(Kind::Checkbox).written_as(Notation::Switch)
+    }
+
+    pub(super) const fn select(self, choices: Choices) -> Field {
+        self.of(Kind::Select(choices))
+    }
+
+    pub(super) const fn several(self, choices: Choices) -> Field {
+        self.of(Kind::Several(choices)).written_as(Notation::Words)
+    }
+
+    pub(super) const fn begins(self, section: &'static str) -> Field {
+        Field { section, ..self }
+    }
+
+    pub(super) const fn at(self, key: &'static str) -> Field {
+        Field { key: Some(key), ..self }
+    }
+
+    pub(super) const fn without_key(self) -> Field {
+        Field { key: None, ..self }
+    }
+
+    pub(super) const fn written_as(self, notation: Notation) -> Field {
+        Field { notation, ..self }
+    }
+
+    pub(super) const fn enabling_table(self) -> Field {
+        Field { enables_table: true, ..self }
+    }
 }
 
 /// The texts of a form, by the names of their fields.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(transparent)]
+#[serde(from = "Vec<(String, String)>")]
 pub(crate) struct Values(BTreeMap<String, String>);
+
+/// The checkboxes or lists of one field share its name. Their values become one text.
+impl From<Vec<(String, String)>> for Values {
+    fn from(pairs: Vec<(String, String)>) -> Values {
+        let mut values = BTreeMap::<String, String>::new();
+        for (name, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let text = values.entry(name).or_default();
+            if !text.is_empty() {
+                text.push_str(", ");
+            }
+            text.push_str(&value);
+        }
+        Values(values)
+    }
+}
 
 impl Values {
     /// Without the spaces around it; empty if the field is missing.
@@ -61,15 +126,29 @@ impl Values {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// The items of a field, which commas or spaces separate.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
-        let items = self.get(name).split(|c: char| c == ',' || c.is_whitespace());
-        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        words(self.get(name)).map(str::to_owned).collect()
+    }
+
+    /// The names and trimmed texts of the fields that are not empty.
+    pub(super) fn filled(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.0.iter().map(|(name, value)| (name.as_str(), value.trim()));
+        all.filter(|(_, value)| !value.is_empty())
     }
 
     pub(super) fn set(&mut self, name: &str, value: impl Into<String>) {
         self.0.insert(name.to_owned(), value.into());
     }
+}
+
+/// The HTML element that shows a field.
+pub(super) enum Control {
+    Input,
+    TextArea,
+    Select,
+    /// One `select` for each item.
+    Selects,
+    Checkboxes,
 }
 
 /// A field as a page shows it.
@@ -78,7 +157,9 @@ pub(super) struct Input {
     pub(super) value: String,
     pub(super) hint: Inline,
     pub(super) error: Inline,
-    pub(super) suggestions: Vec<String>,
+    pub(super) choices: Vec<Choice>,
+    /// A password was typed, and the form has come back without it. An empty field would now keep the old one.
+    pub(super) must_retype: bool,
 }
 
 impl Input {
@@ -88,12 +169,66 @@ impl Input {
             value: values.get(field.name).to_owned(),
             hint: prose(field.hint),
             error: Inline::default(),
-            suggestions: Vec::new(),
+            choices: Vec::new(),
+            must_retype: false,
         };
         if field.kind == Kind::Password && !std::mem::take(&mut input.value).is_empty() {
             input.error = text("Type the password again: no page shows it.");
+            input.must_retype = true;
         }
         input
+    }
+
+    /// Sets the choices. The present values are always among them, so that saving cannot lose one.
+    pub(super) fn offer(&mut self, mut choices: Vec<Choice>) {
+        let is_several = matches!(self.field.kind, Kind::Several(_));
+        if choices.is_empty() || (is_several && choices.len() > CHECKBOXES_MAX) {
+            return;
+        }
+        let present: Vec<&str> = match self.field.kind {
+            Kind::Select(_) => vec![self.value.as_str()],
+            _ => words(&self.value).collect(),
+        };
+        if !is_several && !choices.iter().any(|choice| choice.value.is_empty()) {
+            choices.insert(0, Choice::new("", "(not set)"));
+        }
+        for value in &present {
+            if !choices.iter().any(|choice| choice.value == *value) {
+                choices.push(Choice::plain(value));
+            }
+        }
+        if is_several {
+            // A browser sends checkboxes in their order, which must not reorder the stored list.
+            let rank = |choice: &Choice| present.iter().position(|value| *value == choice.value);
+            if !choices.iter().filter_map(rank).is_sorted() {
+                choices.sort_by_key(|choice| rank(choice).unwrap_or(usize::MAX));
+            }
+        }
+        self.choices = choices;
+    }
+
+    pub(super) fn control(&self) -> Control {
+        match self.field.kind {
+            Kind::Json | Kind::Lines => Control::TextArea,
+            _ if self.choices.is_empty() => Control::Input,
+            Kind::Select(_) => Control::Select,
+            Kind::Several(_) => Control::Checkboxes,
+            Kind::Sequence(_) => Control::Selects,
+            Kind::Text | Kind::Password | Kind::Checkbox => Control::Input,
+        }
+    }
+
+    pub(super) fn is_ticked(&self, value: &str) -> bool {
+        words(&self.value).any(|own| own == value)
+    }
+
+    /// The present items, and empty ones to add more.
+    pub(super) fn sequence(&self) -> Vec<String> {
+        words(&self.value).chain([""; SPARE_ITEMS]).map(str::to_owned).collect()
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.value.lines().count().clamp(3, 16)
     }
 
     /// Shows the stored value beside the typed one, if they differ.
@@ -137,10 +272,12 @@ pub(super) fn blame(
 }
 
 fn mention(field: &Field, typed: &Values, message: &str) -> Option<Mention> {
-    let mut keys = vec![field.name.to_owned()];
+    let key = field.key.unwrap_or(field.name);
+    let mut keys = vec![key.to_owned()];
+    keys.extend(key.split_once('.').map(|(_, own)| own.to_owned()).filter(|own| own == field.name));
     let mut values = Vec::new();
     match field.kind {
-        Kind::Text | Kind::Class | Kind::Trunk | Kind::Sound | Kind::Choice(_) | Kind::Lines => {
+        Kind::Text | Kind::Lines | Kind::Select(_) | Kind::Several(_) | Kind::Sequence(_) => {
             values = typed.list(field.name);
             values.push(typed.get(field.name).to_owned());
         }

@@ -2,16 +2,25 @@
 //!
 //! A form carries a hash of the values that it was opened with. If they have changed since, nothing
 //! is saved, and the form comes back with what was typed beside what is stored now.
+//!
+//! A change of the operator's document is planned first. If the plan has a warning or affects calls, the
+//! form comes back with the plan, and a button to confirm it.
 
 pub(crate) mod account;
+mod choices;
+pub(crate) mod entry;
 mod field;
+pub(crate) mod group;
+mod keys;
 mod notation;
 pub(crate) mod queue;
+mod review;
+pub(crate) mod route;
+mod route_order;
 pub(crate) mod rows;
 pub(crate) mod trunk;
 pub(crate) mod user;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use askama::Template;
@@ -21,10 +30,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
-use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use tonic::{Code, Status};
 
 use super::refusal::{explanation, http_status};
+use super::routing;
 use crate::ask::{Ask, rpc};
 use crate::role::Role;
 use crate::secret;
@@ -33,12 +42,14 @@ use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 use crate::visit::{Audience, Frame, Visit, Visitor, back_to};
-use field::{Field, Input, Kind, NAME, Values};
+use field::{Control, Field, Input, Kind, NAME, Values};
+use keys::Keys;
+use review::{Confirmation, Consent, Review};
 
 /// A change returns when every living node runs it.
 pub(super) const SAVE_WITHIN: Duration = Duration::from_secs(60);
 /// The attempts at a change that loses its race with changes of other things.
-const ATTEMPTS_MAX: usize = 5;
+pub(super) const ATTEMPTS_MAX: usize = 5;
 
 /// A kind of thing that a form edits. Its first field is its name.
 pub(crate) trait Subject: 'static {
@@ -54,8 +65,8 @@ pub(crate) trait Subject: 'static {
     /// The stored thing; `NotFound` if there is none.
     fn read(ask: &Ask, name: &str) -> impl Future<Output = Result<Original, Status>> + Send;
 
-    /// Fails if the cluster cannot keep such things.
-    fn check_setup(ask: &Ask) -> impl Future<Output = Result<(), Status>> + Send;
+    /// The values of the form for a new thing. Fails if the cluster cannot keep such things.
+    fn defaults(ask: &Ask) -> impl Future<Output = Result<Values, Status>> + Send;
 
     /// Adds the thing, or changes the `stored` one. Returns sentences for the operator.
     fn save(
@@ -66,6 +77,7 @@ pub(crate) trait Subject: 'static {
 
     fn remove(
         ask: &Ask,
+        typed: &Values,
         stored: &Original,
     ) -> impl Future<Output = Result<Vec<String>, Refusal>> + Send;
 }
@@ -92,6 +104,10 @@ fn add_words<S: Subject>() -> String {
 pub(crate) struct Original {
     /// Without secrets.
     values: Values,
+    /// The keys of an entry of the configuration, with placeholders for its secrets.
+    keys: Keys,
+    /// It is a trunk or group outside of the operator's document.
+    is_provisioned: bool,
     /// The version of the configuration that was read, for an entry of it.
     version: Option<u64>,
     /// The tag of the row, for a number.
@@ -99,6 +115,11 @@ pub(crate) struct Original {
 }
 
 impl Original {
+    /// The stored keys; none for a new entry.
+    fn keys_of(stored: Option<&Original>) -> Keys {
+        stored.map(|stored| stored.keys.clone()).unwrap_or_default()
+    }
+
     fn hash(&self) -> String {
         secret::hash("form values", &format!("{:?}", self.values))
     }
@@ -111,6 +132,8 @@ pub(crate) enum Refusal {
     Node(Status),
     /// Somebody else has changed the thing, or removed it.
     Stale(Option<Original>),
+    /// The person has to confirm the plan first.
+    Unconfirmed(Box<Review>),
 }
 
 impl From<Status> for Refusal {
@@ -128,6 +151,7 @@ struct Page {
     /// The hash of the stored values; empty for a new thing.
     seen: String,
     note: Option<Note>,
+    review: Option<Box<Review>>,
     inputs: Vec<Input>,
     /// The noun and the name, for the question before a removal.
     subject: String,
@@ -145,41 +169,26 @@ impl Page {
             path: S::PATH,
             list: S::LIST,
             note: None,
+            review: None,
             inputs: fields::<S>(&visit.ask).iter().map(|field| Input::new(field, values)).collect(),
             seen,
             subject,
         }
     }
 
-    /// Adds the names that fields suggest. A form works without them, so a failure is not shown.
-    async fn with_suggestions(mut self, ask: &Ask) -> Page {
-        let mut sounds = Vec::new();
-        if self.inputs.iter().any(|input| input.field.kind == Kind::Sound) {
-            let all = queue::entries(ask).await.unwrap_or_default().entries.into_iter();
-            sounds.extend(all.filter(|entry| entry.section == "sound").map(|sound| sound.name));
-        }
+    async fn with_choices(mut self, ask: &Ask) -> Page {
+        let name = self.inputs.first().filter(|_| !self.seen.is_empty());
+        let name = name.map(|input| input.value.clone()).unwrap_or_default();
         for input in &mut self.inputs {
-            let name: fn(pb::TrunkStatus) -> String = match input.field.kind {
-                Kind::Class => |trunk| trunk.class,
-                Kind::Trunk => |trunk| trunk.name,
-                Kind::Sound => {
-                    input.suggestions.clone_from(&sounds);
-                    continue;
-                }
-                Kind::Choice(words) => {
-                    input.suggestions = words.iter().map(|word| (*word).to_owned()).collect();
-                    continue;
-                }
-                Kind::Text | Kind::Password | Kind::Json | Kind::Lines | Kind::Checkbox => continue,
-            };
-            let reply = ask.read(rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await;
-            let names = reply.unwrap_or_default().trunks.into_iter().map(name);
-            let names: BTreeSet<String> = names.filter(|name| !name.is_empty()).collect();
-            if names.len() <= super::trunks::LISTED_MAX {
-                input.suggestions = names.into_iter().collect();
+            if let Kind::Select(own) | Kind::Several(own) | Kind::Sequence(own) = input.field.kind {
+                input.offer(own.load(ask, &name).await);
             }
         }
         self
+    }
+
+    fn sections(&self) -> Vec<&[Input]> {
+        self.inputs.chunk_by(|_, next| next.field.section.is_empty()).collect()
     }
 
     /// Shows a message at its field and above the form.
@@ -233,16 +242,17 @@ impl Visit {
 /// Shows the form of the thing that `name` names, or an empty one.
 pub(crate) async fn show<S: Subject>(visit: Visitor, Query(query): Query<Values>) -> Response {
     let page = match query.get(NAME) {
-        "" => {
-            S::check_setup(&visit.ask).await.map(|()| Page::new::<S>(&visit, &query, String::new()))
-        }
+        "" => S::defaults(&visit.ask).await.map(|mut values| {
+            query.filled().for_each(|(field, value)| values.set(field, value));
+            Page::new::<S>(&visit, &values, String::new())
+        }),
         name => {
             let stored = S::read(&visit.ask, name).await;
             stored.map(|stored| Page::new::<S>(&visit, &stored.values, stored.hash()))
         }
     };
     match page {
-        Ok(page) => respond(StatusCode::OK, &page.with_suggestions(&visit.ask).await),
+        Ok(page) => respond(StatusCode::OK, &page.with_choices(&visit.ask).await),
         Err(status) => {
             let title = format!("No form for this {}", S::NOUN);
             visit.problem(http_status(&status), &title, explanation(&status))
@@ -252,10 +262,12 @@ pub(crate) async fn show<S: Subject>(visit: Visitor, Query(query): Query<Values>
 
 pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>) -> Response {
     let name = typed.get(NAME);
-    let is_removal = typed.get("action") == "remove";
+    let is_removal = review::is_removal(&typed);
     let refusal = match change::<S>(&visit.ask, &typed, is_removal).await {
         Ok(notes) => {
-            let (done, filter) = if is_removal { ("removed", "") } else { ("saved", name) };
+            let done = if is_removal { "removed" } else { "saved" };
+            // The list of routes stays whole, because their order matters.
+            let filter = if is_removal || S::LIST == routing::PATH { "" } else { name };
             let text = words::sentence(&format!("{} {name} is {done}", S::NOUN));
             let notes = notes.iter().map(|note| words::sentence(note));
             let text = [text].into_iter().chain(notes).collect::<Vec<_>>().join(" ");
@@ -265,7 +277,7 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
     };
     let seen = match &refusal {
         Refusal::Stale(stored) => stored.as_ref().map(Original::hash).unwrap_or_default(),
-        Refusal::Field(..) | Refusal::Node(_) => typed.get("seen").to_owned(),
+        Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => typed.get("seen").to_owned(),
     };
     let mut page = Page::new::<S>(&visit, &typed, seen);
     let status = match refusal {
@@ -285,6 +297,10 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             page.refuse(field.filter(|_| !is_removal), message);
             http_status(&status)
         }
+        Refusal::Unconfirmed(review) => {
+            page.review = Some(review);
+            StatusCode::OK
+        }
         Refusal::Stale(Some(stored)) => {
             page.show_conflict(&stored);
             StatusCode::CONFLICT
@@ -294,7 +310,7 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             StatusCode::CONFLICT
         }
     };
-    respond(status, &page.with_suggestions(&visit.ask).await)
+    respond(status, &page.with_choices(&visit.ask).await)
 }
 
 async fn change<S: Subject>(
@@ -318,7 +334,7 @@ async fn change<S: Subject>(
             Err(status) => return Err(status.into()),
         };
         let result = match is_removal {
-            true => S::remove(ask, &stored).await,
+            true => S::remove(ask, typed, &stored).await,
             false => S::save(ask, typed, Some(&stored)).await,
         };
         attempts += 1;
@@ -334,17 +350,20 @@ async fn change<S: Subject>(
 async fn provision(
     ask: &Ask,
     edit: pb::ProvisionEdit,
+    typed: &Values,
     stored: Option<&Original>,
 ) -> Result<Vec<String>, Refusal> {
     let only_if = stored.and_then(|stored| stored.tag.clone()).into_iter().collect();
     let edit = pb::ProvisionEdit { only_new: stored.is_none(), only_if, ..edit };
     let parent = stored.and_then(|stored| stored.version);
-    let request = pb::ProvisionRequest { edits: vec![edit], parent, ..Default::default() };
+    let confirmation = Confirmation::new(typed, None);
+    let accept_losses = confirmation.consent() == Consent::WithLosses;
+    let request = pb::ProvisionRequest { edits: vec![edit], parent, accept_losses, ..Default::default() };
     match ask.patiently(rpc!(ProvisioningClient.provision(request)), SAVE_WITHIN).await {
         Ok(reply) => Ok(reply.notes),
         Err(status) if status.code() == Code::Aborted && stored.is_none() => {
             Err(Refusal::Field(NAME, status.message().to_owned()))
         }
-        Err(status) => Err(status.into()),
+        Err(status) => Err(confirmation.of_losses(&status).unwrap_or_else(|| status.into())),
     }
 }

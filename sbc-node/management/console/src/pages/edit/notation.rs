@@ -9,6 +9,16 @@ const DAYS: [&str; 7] =
 pub(super) enum Notation {
     Text,
     Count,
+    /// Whole numbers: `3, 1`.
+    Counts,
+    /// A number that may have a fraction.
+    Number,
+    /// A checkbox, which stands for `true`.
+    Switch,
+    /// Items that commas or spaces separate.
+    Words,
+    /// The beginnings of telephone numbers: `+53, 0900`.
+    Prefixes,
     /// A duration. A bare number is one of seconds.
     Span,
     /// Names and numbers: `10, 11, +49 151 123`.
@@ -27,7 +37,14 @@ impl Notation {
         let text = match self {
             Notation::Text | Notation::Span => value.as_str()?.to_owned(),
             Notation::Count => value.as_u64()?.to_string(),
-            Notation::Parties | Notation::List => texts(value)?.join(", "),
+            Notation::Counts => {
+                listed(value).iter().map(Value::to_string).collect::<Vec<_>>().join(", ")
+            }
+            Notation::Number => value.as_number()?.to_string(),
+            Notation::Switch => "yes".to_owned(),
+            Notation::Parties | Notation::List | Notation::Words | Notation::Prefixes => {
+                texts(value)?.join(", ")
+            }
             Notation::Hours => lines(value, ["days", "hours"], " ")?,
             Notation::Tiers => lines(value, ["after", "agents"], ": ")?,
         };
@@ -46,6 +63,13 @@ impl Notation {
                 .parse::<u64>()
                 .map(Value::from)
                 .map_err(|_| "this is not a whole number".into()),
+            Notation::Counts => words(text).map(|word| Notation::Count.read(word)).collect(),
+            Notation::Number => {
+                text.parse().map(Value::Number).map_err(|_| "this is not a number".into())
+            }
+            Notation::Switch => Ok(true.into()),
+            Notation::Words => Ok(words(text).collect()),
+            Notation::Prefixes => items(text).map(prefix).collect(),
             Notation::Span => Ok(span(text).into()),
             Notation::Parties => Ok(parties(text).into()),
             Notation::List => Ok(items(text).collect()),
@@ -95,6 +119,22 @@ fn lines(value: &Value, keys: [&str; 2], between: &str) -> Option<String> {
 
 fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';', '\n']).map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// The items of a text, which commas or spaces separate.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c == ',' || c.is_whitespace()).filter(|item| !item.is_empty())
+}
+
+/// Refuses what would never match. `+49 900` could also mean two prefixes, so spaces are not removed.
+fn prefix(text: &str) -> Result<Value, String> {
+    let is_decorated = text.starts_with('+') && text.contains(['*', '-', '/', '(']);
+    if is_decorated || text.contains(char::is_whitespace) {
+        return Err(format!(
+            "{text:?} is not a prefix: write only digits, and separate prefixes with commas"
+        ));
+    }
+    Ok(text.into())
 }
 
 fn span(text: &str) -> String {
@@ -175,6 +215,10 @@ mod tests {
             assert_eq!(notation.read(&notation.show(&value).unwrap()), Ok(value));
         }
         assert!(Hours.read("weekdays 8:00-9:00").is_err());
+        assert_eq!(Prefixes.read("+53,0900\n*72"), Ok(json!(["+53", "0900", "*72"])));
+        for never_matching in ["+49 900", "+53*", "+1-900"] {
+            assert!(Prefixes.read(never_matching).is_err(), "{never_matching}");
+        }
     }
 
     #[test]
@@ -192,7 +236,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_read_or_refused(text in "(\\PC|[-:,\n 0-9İ]|mon|fri){0,24}") {
-            for notation in [Count, Span, Parties, List, Hours, Tiers] {
+            for notation in [Count, Counts, Number, Words, Prefixes, Span, Parties, List, Hours, Tiers] {
                 _ = notation.read(&text).map(|value| notation.show(&value));
             }
         }

@@ -5,7 +5,8 @@ use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use sbc_proto::words::Provisionable;
 use tonic::Status;
 
-use super::field::{Field, Kind, NAME, Values};
+use super::choices::Choices;
+use super::field::{Field, NAME, Values};
 use super::{Original, Refusal, Subject, provision};
 use crate::ask::{Ask, rpc};
 
@@ -21,8 +22,8 @@ fn edit(kind: Provisionable, values: &Values) -> pb::ProvisionEdit {
 }
 
 async fn remove(ask: &Ask, kind: Provisionable, stored: &Original) -> Result<Vec<String>, Refusal> {
-    provision(ask, pb::ProvisionEdit { remove: true, ..edit(kind, &stored.values) }, Some(stored))
-        .await
+    let edit = pb::ProvisionEdit { remove: true, ..edit(kind, &stored.values) };
+    provision(ask, edit, &stored.values, Some(stored)).await
 }
 
 /// Rows need a cluster. The list of blocked callers is the shorter one.
@@ -45,7 +46,7 @@ impl Subject for Number {
             "Trunk or group",
             "It gets the calls of routes with `numbers = true`.",
         )
-        .of(Kind::Trunk),
+        .select(Choices::Targets),
         Field::text(
             "fallback",
             "Fallback",
@@ -64,11 +65,11 @@ impl Subject for Number {
         values.set(NAME, &row.number);
         values.set("target", &row.to);
         values.set("fallback", &row.fallback);
-        Ok(Original { values, version: None, tag: Some(reply.tag) })
+        Ok(Original { values, tag: Some(reply.tag), ..Original::default() })
     }
 
-    async fn check_setup(ask: &Ask) -> Result<(), Status> {
-        check_setup(ask).await
+    async fn defaults(ask: &Ask) -> Result<Values, Status> {
+        check_setup(ask).await.map(|()| Values::default())
     }
 
     async fn save(
@@ -82,10 +83,10 @@ impl Subject for Number {
             return Err(Refusal::Field("target", format!("a number needs a {target}")));
         }
         let edit = pb::ProvisionEdit { to, fallback, ..edit(Provisionable::Number, typed) };
-        provision(ask, edit, stored).await
+        provision(ask, edit, typed, stored).await
     }
 
-    async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
+    async fn remove(ask: &Ask, _: &Values, stored: &Original) -> Result<Vec<String>, Refusal> {
         remove(ask, Provisionable::Number, stored).await
     }
 }
@@ -105,11 +106,11 @@ impl Subject for BlockedCaller {
         let mut values = Values::default();
         values.set(NAME, &row.number);
         values.set("note", &row.note);
-        Ok(Original { values, version: None, tag: Some(reply.tag) })
+        Ok(Original { values, tag: Some(reply.tag), ..Original::default() })
     }
 
-    async fn check_setup(ask: &Ask) -> Result<(), Status> {
-        check_setup(ask).await
+    async fn defaults(ask: &Ask) -> Result<Values, Status> {
+        check_setup(ask).await.map(|()| Values::default())
     }
 
     async fn save(
@@ -119,10 +120,10 @@ impl Subject for BlockedCaller {
     ) -> Result<Vec<String>, Refusal> {
         let note = typed.get("note").to_owned();
         let edit = pb::ProvisionEdit { note, ..edit(Provisionable::BlockedCaller, typed) };
-        provision(ask, edit, stored).await
+        provision(ask, edit, typed, stored).await
     }
 
-    async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
+    async fn remove(ask: &Ask, _: &Values, stored: &Original) -> Result<Vec<String>, Refusal> {
         remove(ask, Provisionable::BlockedCaller, stored).await
     }
 }

@@ -1,21 +1,27 @@
-//! The form of a provisioned trunk. The usual keys have fields, and one field has all others as JSON.
+//! The form of a trunk, whether it is in the operator's document or provisioned.
 
-use sbc_proto::admin::v1 as pb;
-use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
-use sbc_proto::words::Provisionable;
-use serde_json::{Map, Value};
-use tonic::{Code, Status};
+use serde_json::Value;
+use tonic::Status;
 
+use super::choices::Choices;
+use super::entry::{self, EntryChange};
 use super::field::{Field, Kind, NAME, Values};
-use super::{Original, Refusal, Subject, provision};
-use crate::ask::{Ask, rpc};
+use super::keys::{Keys, MORE, keys_of, only_table};
+use super::notation::Notation;
+use super::{Original, Refusal, Subject};
+use crate::ask::Ask;
 use crate::pages::versions;
 
-const TEXTS: [&str; 2] = ["class", "interface"];
-const LISTS: [&str; 2] = ["peers", "sources"];
-const NUMBERS: [&str; 2] = ["max-calls", "max-cps"];
+const SECTION: &str = "trunk";
 const CREDENTIALS: &str = "credentials";
-const MORE: &str = "more";
+const PASSWORD: &str = "password";
+/// The keys that take the place of a password.
+const PASSWORD_SUBSTITUTES: [&str; 2] = ["password-file", "ha1-md5"];
+/// The field that says where the trunk is stored. It is empty for a provisioned one.
+const STORAGE: &str = "storage";
+const DOCUMENT: &str = "document";
+/// The class by which the files of `sbc-node init` normalise numbers. Barring and DIDs rely on it.
+const STANDARD_CLASS: &str = "e164";
 
 pub(crate) struct Trunk;
 
@@ -24,43 +30,98 @@ impl Subject for Trunk {
     const PATH: &'static str = "/edit/trunk";
     const LIST: &'static str = "/trunks";
     const FIELDS: &'static [Field] = &[
-        Field::text(NAME, "Name", "Routes, numbers and CDRs name the trunk by it."),
-        Field::text("class", "Class", "It gives the trunk its other keys, and its routes.")
-            .of(Kind::Class),
-        Field::text("interface", "Interface", "Needed unless the class names one."),
-        Field::text("peers", "Peers", "Calls go there: `198.51.100.20, tls://pbx.example.net`"),
+        Field::text(NAME, "Name", "Routes, numbers and CDRs refer to the trunk by this name.")
+            .begins("General"),
+        Field::text("class", "Class", "A template for the settings that are left empty here.")
+            .select(Choices::Classes),
+        Field::text("interface", "Interface", "Required unless the class sets one.")
+            .select(Choices::Interfaces),
+        Field::text(
+            STORAGE,
+            "Stored in",
+            "The API and portals can change provisioned trunks, and a rollback leaves them alone.",
+        )
+        .select(Choices::Labelled(&[(DOCUMENT, "Configuration document"), ("", "Provisioned trunks")]))
+        .without_key(),
+        Field::text("peers", "Peers", "Outbound calls go to: `sip.example.net, 198.51.100.20:5080`")
+            .written_as(Notation::Words)
+            .begins("Connection"),
         Field::text(
             "sources",
             "Sources",
-            "Calls come from there: `198.51.100.0/28`. Empty: the peers.",
-        ),
-        Field::text("max-calls", "Concurrent calls", "Empty: as the class says, or no limit."),
-        Field::text("max-cps", "New calls a second", "Empty: as the class says, or no limit."),
-        Field::text("realm", "Realm", "Only if the peer asks the SBC for a password."),
-        Field::text("username", "User name", "For that realm."),
-        Field::text("password", "Password", "Empty: the stored one stays.").of(Kind::Password),
-        Field::text(MORE, "Other keys", "Keys of `[[trunk]]` as JSON: `{\"probe\": true}`")
-            .of(Kind::Json),
+            "Inbound calls are accepted from: `198.51.100.0/28`. Default: the peers.",
+        )
+        .written_as(Notation::Words),
+        Field::text("transport", "Transport", "Default: as DNS says, or else UDP.")
+            .select(Choices::Words(&["udp", "tcp", "tls"])),
+        Field::text("domain", "SIP domain", "The host in Request-URI and To. Default: the peer."),
+        Field::text("from-domain", "From domain", "Most carriers expect their SIP domain."),
+        Field::text("probe", "OPTIONS ping", "Calls skip a peer that stops answering.").checkbox(),
+        Field::text("username", "User name", "Only if the peer challenges the SBC.")
+            .at("credentials.username")
+            .enabling_table()
+            .begins("Authentication"),
+        Field::text(PASSWORD, "Password", "Leave empty to keep the stored password.")
+            .of(Kind::Password)
+            .at("credentials.password"),
+        Field::text("realm", "Realm", "Usually the carrier's SIP domain. `*` answers every realm.")
+            .at("credentials.realm"),
+        Field::text(
+            "aor",
+            "Register as",
+            "The address of record: `4930555100@sip.example.net`. Leave empty for no registration.",
+        )
+        .at("register.aor")
+        .enabling_table()
+        .begins("Registration"),
+        Field::text("registrar", "Registrar", "Default: the domain of that address.")
+            .at("register.registrar"),
+        Field::text("expires", "Expiry", "Default: `1h`")
+            .at("register.expires")
+            .written_as(Notation::Span),
+        Field::text(
+            "recognition",
+            "Match inbound calls by",
+            "`contact` also accepts calls to the registered Contact from other addresses. Default: `source`",
+        )
+        .at("register.match")
+        .select(Choices::Words(&["source", "contact"])),
+        Field::text("codecs", "Allowed codecs", "`PCMA, PCMU, telephone-event`. Default: all.")
+            .at("codecs.allow")
+            .written_as(Notation::Words)
+            .begins("Media"),
+        Field::text("transcode", "Transcode to", "Added to offers that lack them.")
+            .at("codecs.transcode")
+            .several(Choices::Words(&["PCMA", "PCMU", "G722", "G729", "opus", "AMR", "AMR-WB"])),
+        Field::text("media-security", "Encryption", "Default: follows the offers.")
+            .select(Choices::Words(&["plain", "sdes", "dtls", "optional", "end-to-end"])),
+        Field::text("dtmf", "DTMF", "Default: as negotiated in SDP.")
+            .select(Choices::Words(&["auto", "rfc4733", "info", "inband"])),
+        Field::text("max-calls", "Concurrent calls", "Default: no limit.")
+            .written_as(Notation::Count)
+            .begins("Limits"),
+        Field::text("max-cps", "Calls per second", "Default: no limit.").written_as(Notation::Number),
+        Field::text(MORE, "Other keys", "Keys of `[[trunk]]` as JSON: `{\"trusted\": true}`")
+            .of(Kind::Json)
+            .begins("Advanced"),
     ];
 
     async fn read(ask: &Ask, name: &str) -> Result<Original, Status> {
-        let kind = Provisionable::Trunk.into();
-        let request = pb::ListProvisionedRequest { kind, name: name.to_owned() };
-        let reply = ask.read(rpc!(ProvisioningClient.list_provisioned(request))).await;
-        let reply = reply.map_err(|status| match status.code() {
-            Code::NotFound => Status::not_found(format!(
-                "no form or program has added a trunk {name}. `sbcctl config apply` changes the \
-                 trunks of the operator's document"
-            )),
-            _ => status,
-        })?;
-        let keys = reply.entries.first().and_then(|entry| serde_json::from_str(&entry.json).ok());
-        let keys = keys.ok_or_else(|| Status::internal("the node's answer cannot be read"))?;
-        Ok(Original { values: values_of(name, keys), version: Some(reply.version), tag: None })
+        let mut stored = entry::read_provisionable(ask, SECTION, Self::FIELDS, name).await?;
+        if !stored.is_provisioned {
+            stored.values.set(STORAGE, DOCUMENT);
+        }
+        Ok(stored)
     }
 
-    async fn check_setup(ask: &Ask) -> Result<(), Status> {
-        versions::all(ask).await.map(drop)
+    async fn defaults(ask: &Ask) -> Result<Values, Status> {
+        versions::all(ask).await?;
+        let mut values = Values::default();
+        values.set(STORAGE, DOCUMENT);
+        if entry::names(ask, "class").await.iter().any(|class| class == STANDARD_CLASS) {
+            values.set("class", STANDARD_CLASS);
+        }
+        Ok(values)
     }
 
     async fn save(
@@ -68,122 +129,105 @@ impl Subject for Trunk {
         typed: &Values,
         stored: Option<&Original>,
     ) -> Result<Vec<String>, Refusal> {
-        let json = Value::Object(keys_of(typed)?).to_string();
-        provision(ask, pb::ProvisionEdit { json, ..edit(typed) }, stored).await
+        let is_provisioned = typed.get(STORAGE).is_empty();
+        if stored.is_some_and(|stored| stored.is_provisioned != is_provisioned) {
+            let why = "a trunk cannot be moved: remove it, and add it again";
+            return Err(Refusal::Field(STORAGE, why.to_owned()));
+        }
+        let keys = keys_with_password(typed, &Original::keys_of(stored))?;
+        let change = EntryChange::new(SECTION, typed, stored, Some(keys));
+        if is_provisioned {
+            return change.provision(ask).await;
+        }
+        let mut notes = change.save(ask).await?;
+        if stored.is_none() {
+            notes.push("to send calls through it, add it to a route or a failover group".to_owned());
+        }
+        Ok(notes)
     }
 
-    async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
-        let edit = pb::ProvisionEdit { remove: true, ..edit(&stored.values) };
-        provision(ask, edit, Some(stored)).await
+    async fn remove(ask: &Ask, typed: &Values, stored: &Original) -> Result<Vec<String>, Refusal> {
+        EntryChange::new(SECTION, typed, Some(stored), None).save(ask).await
     }
 }
 
-fn edit(values: &Values) -> pb::ProvisionEdit {
-    let name = values.get(NAME).to_owned();
-    pb::ProvisionEdit { kind: Provisionable::Trunk.into(), name, ..Default::default() }
-}
-
-/// Moves each key that a field can hold into it. An empty list stays among the other keys, because
-/// an empty field would let the class decide.
-fn values_of(name: &str, mut keys: Map<String, Value>) -> Values {
-    let mut values = Values::default();
-    keys.remove(NAME);
-    values.set(NAME, name);
-    for key in TEXTS.into_iter().chain(LISTS).chain(NUMBERS) {
-        let text = match keys.get(key) {
-            Some(Value::String(text)) => text.clone(),
-            Some(Value::Number(number)) => number.to_string(),
-            Some(Value::Array(items)) => {
-                items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
-            }
-            Some(_) | None => String::new(),
-        };
-        if !text.is_empty() {
-            keys.remove(key);
-            values.set(key, text);
+/// The trunk's keys with the new password, or with the placeholder by which the node keeps the stored one.
+fn keys_with_password(typed: &Values, stored: &Keys) -> Result<Keys, Refusal> {
+    let password = typed.exact(PASSWORD);
+    let missing: Vec<&'static str> =
+        ["realm", "username"].into_iter().filter(|field| typed.get(field).is_empty()).collect();
+    match missing.as_slice() {
+        [] => {}
+        [_, _] if password.is_empty() => return keys_of(Trunk::FIELDS, typed, stored),
+        [field, ..] => {
+            let why = "authentication needs a user name and a realm";
+            return Err(Refusal::Field(field, why.to_owned()));
         }
     }
-    if let Some((realm, username)) = keys.get(CREDENTIALS).and_then(only_credential) {
-        values.set("realm", realm);
-        values.set("username", username);
-        keys.remove(CREDENTIALS);
+    let mut keys = keys_of(Trunk::FIELDS, typed, stored)?;
+    let credential = keys.get_mut(CREDENTIALS).and_then(|list| list.get_mut(0)?.as_object_mut());
+    let Some(credential) = credential else { return Ok(keys) };
+    let former = stored.get(CREDENTIALS).and_then(only_table).and_then(|own| own.get(PASSWORD));
+    if !password.is_empty() {
+        credential.retain(|key, _| !PASSWORD_SUBSTITUTES.contains(&key.as_str()));
+        credential.insert(PASSWORD.to_owned(), Value::from(password));
+    } else if let Some(former) = former
+        && !PASSWORD_SUBSTITUTES.iter().any(|key| credential.contains_key(*key))
+    {
+        credential.entry(PASSWORD).or_insert_with(|| former.clone());
     }
-    if !keys.is_empty() {
-        values.set(MORE, format!("{:#}", Value::Object(keys)));
-    }
-    values
-}
-
-/// The realm and the user name, if there is one credential, and it has no further keys.
-fn only_credential(credentials: &Value) -> Option<(&str, &str)> {
-    let only = match credentials.as_array().map(Vec::as_slice) {
-        Some([only]) => only,
-        Some(_) | None => credentials,
-    };
-    let keys = only.as_object()?;
-    let is_plain = keys.keys().all(|key| ["realm", "username", "password"].contains(&key.as_str()));
-    keys.get("realm")?.as_str().zip(keys.get("username")?.as_str()).filter(|_| is_plain)
-}
-
-fn keys_of(typed: &Values) -> Result<Map<String, Value>, Refusal> {
-    let mut keys = Map::new();
-    for key in TEXTS.into_iter().filter(|key| !typed.get(key).is_empty()) {
-        keys.insert(key.to_owned(), typed.get(key).into());
-    }
-    for key in LISTS.into_iter().filter(|key| !typed.get(key).is_empty()) {
-        keys.insert(key.to_owned(), typed.list(key).into());
-    }
-    for key in NUMBERS.into_iter().filter(|key| !typed.get(key).is_empty()) {
-        let number = typed.get(key).parse();
-        let number = number.map_err(|_| Refusal::Field(key, "this is not a number".to_owned()))?;
-        keys.insert(key.to_owned(), Value::Number(number));
-    }
-    if let Some(credential) = credential_of(typed)? {
-        keys.insert(CREDENTIALS.to_owned(), Value::Array(vec![credential]));
-    }
-    if typed.get(MORE).is_empty() {
-        return Ok(keys);
-    }
-    let more: Map<String, Value> = serde_json::from_str(typed.get(MORE))
-        .map_err(|error| Refusal::Field(MORE, format!("this is not a JSON object: {error}")))?;
-    if let Some(key) = more.keys().find(|key| keys.contains_key(*key)) {
-        return Err(Refusal::Field(MORE, format!("`{key}` is also given by a field above")));
-    }
-    keys.extend(more);
     Ok(keys)
-}
-
-/// Without a password, the node keeps the stored one.
-fn credential_of(typed: &Values) -> Result<Option<Value>, Refusal> {
-    let (realm, username, password) =
-        (typed.get("realm"), typed.get("username"), typed.exact("password"));
-    if [realm, username, password].iter().all(|value| value.is_empty()) {
-        return Ok(None);
-    }
-    if let Some(field) = ["realm", "username"].into_iter().find(|key| typed.get(key).is_empty()) {
-        return Err(Refusal::Field(field, "credentials need a realm and a user name".to_owned()));
-    }
-    let pairs = [("realm", realm), ("username", username), ("password", password)];
-    Ok(Some(pairs.into_iter().filter(|(_, value)| !value.is_empty()).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
+    use super::super::keys::values_of;
     use super::*;
+
+    /// The keys after the form of a trunk with the keys `stored` is saved with some fields edited.
+    fn saved(stored: &Value, edits: &[(&str, &str)]) -> Option<Value> {
+        let stored = stored.as_object().unwrap();
+        let mut values = values_of(Trunk::FIELDS, "acme", stored);
+        for (field, text) in edits {
+            values.set(field, *text);
+        }
+        keys_with_password(&values, stored).ok().map(Value::Object)
+    }
 
     #[test]
     fn a_form_that_is_saved_as_it_was_opened_changes_no_key() {
-        let credential = |realm| json!({ "realm": realm, "username": "u" });
+        let credential = |realm| json!({ "realm": realm, "username": "u", "password": "<secret>" });
         for keys in [
             json!({ "class": "c", "peers": ["192.0.2.1", "tls://a.example"], "max-cps": 0.5 }),
             json!({ "sources": [], "max-calls": 7, "probe": { "interval": "5s" } }),
-            json!({ "credentials": [credential("a")] }),
+            json!({ "probe": false, "max-calls": "${CALLS}", "codecs": {} }),
+            json!({ "credentials": [credential("a")], "register": [{ "aor": "a@b", "retry": "5s" }] }),
+            json!({ "credentials": [{ "realm": "a", "username": "u", "password-file": "p" }] }),
             json!({ "credentials": [credential("a"), credential("b")] }),
+            json!({ "codecs": { "allow": ["PCMA"], "deny": ["G729"] }, "probe": true }),
         ] {
-            let values = values_of("acme", keys.as_object().unwrap().clone());
-            assert_eq!(keys_of(&values).ok().map(Value::Object), Some(keys));
+            assert_eq!(saved(&keys, &[]), Some(keys));
         }
+    }
+
+    #[test]
+    fn a_new_password_replaces_its_file_and_empty_fields_end_a_registration() {
+        let stored = json!({
+            "credentials": { "realm": "a", "username": "u", "password-file": "p" },
+            "register": { "aor": "a@b", "retry": "5s" },
+        });
+        let credentials = json!([{ "realm": "a", "username": "u", "password": "new" }]);
+        let keys = saved(&stored, &[("password", "new"), ("aor", "")]);
+        assert_eq!(keys, Some(json!({ "credentials": credentials })));
+        let keys = saved(&stored, &[("realm", ""), ("username", ""), ("aor", "")]);
+        assert_eq!(keys, Some(json!({})));
+    }
+
+    #[test]
+    fn a_field_does_not_overwrite_a_list_among_the_other_keys() {
+        let stored = json!({ "register": [{ "aor": "a@b" }, { "aor": "c@b" }] });
+        assert_eq!(saved(&stored, &[("aor", "d@b")]), None);
     }
 }

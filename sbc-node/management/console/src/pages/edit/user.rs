@@ -16,13 +16,13 @@ impl Subject for User {
     const PATH: &'static str = "/edit/user";
     const LIST: &'static str = "/users";
     const FIELDS: &'static [Field] = &[
-        Field::text(NAME, "Name", "With its domain if domains are tenants: `100@b.example`"),
+        Field::text(NAME, "Name", "With its domain if domains are tenants: `100@b.example`").begins("Account"),
         Field::text("password", "Password", "Empty: the stored one stays.").of(Kind::Password),
         Field::text("address", "Addresses", "Empty: the name at every domain."),
-        Field::text("alias", "Aliases", "Numbers that ring the user: `+49305551234, 10`"),
+        Field::text("alias", "DIDs and aliases", "Numbers that ring the user: `+49305551234, 10`"),
         Field::text("caller-id", "Caller ID", "The number that carriers and PBXs see."),
         Field::text("appearances", "Shared line keys", "Up to 24. Empty: no shared line."),
-        Field::text("forward", "Forward all calls to", "A number or a user."),
+        Field::text("forward", "Forward all calls to", "A number or a user.").begins("Forwarding"),
         Field::text("forward-busy", "Forward if busy to", ""),
         Field::text("forward-no-answer", "Forward if not answered to", ""),
         Field::text("forward-offline", "Forward if offline to", ""),
@@ -40,8 +40,8 @@ impl Subject for User {
         Ok(Original { values: values_of(user), ..Original::default() })
     }
 
-    async fn check_setup(ask: &Ask) -> Result<(), Status> {
-        first_users(ask).await.map(drop)
+    async fn defaults(ask: &Ask) -> Result<Values, Status> {
+        first_users(ask).await.map(|_| Values::default())
     }
 
     async fn save(
@@ -56,7 +56,7 @@ impl Subject for User {
         Ok(Vec::new())
     }
 
-    async fn remove(ask: &Ask, stored: &Original) -> Result<Vec<String>, Refusal> {
+    async fn remove(ask: &Ask, _: &Values, stored: &Original) -> Result<Vec<String>, Refusal> {
         let request = pb::RemoveUserRequest { name: stored.values.get(NAME).to_owned() };
         ask.patiently(rpc!(UsersClient.remove(request)), SAVE_WITHIN).await?;
         Ok(Vec::new())
