@@ -4,6 +4,8 @@
 
 mod balancer;
 mod chromium;
+mod first_day;
+mod peers;
 mod provisioning;
 
 use std::path::Path;
@@ -44,17 +46,25 @@ const VIEWS: [(&str, &str); 17] = [
     ("Versions", "To turn them on"),
 ];
 
-#[test]
-fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
+/// The source of axe-core; `None` if the test has to be skipped.
+fn axe_if_all_tools_are_here() -> Option<String> {
     if !can_make_namespaces("console") {
-        return;
+        return None;
     }
     if !is_installed("chromium") {
-        return sbc_tests::skip("console", "no chromium here");
+        sbc_tests::skip("console", "no chromium here");
+        return None;
     }
-    let Ok(axe) = std::fs::read_to_string(sbc_tests::root().join(AXE)) else {
-        return sbc_tests::skip("console", "no axe-core: tests/scripts/deps.sh installs it");
-    };
+    let axe = std::fs::read_to_string(sbc_tests::root().join(AXE)).ok();
+    if axe.is_none() {
+        sbc_tests::skip("console", "no axe-core: tests/scripts/deps.sh installs it");
+    }
+    axe
+}
+
+#[test]
+fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
+    let Some(axe) = axe_if_all_tools_are_here() else { return };
     let mut site = Site::start();
     let (bans, faults): (Vec<_>, Vec<_>) =
         site.plant().into_iter().partition(|fault| fault.kind == "banned");
@@ -96,7 +106,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
 
     // A tunnel leads past the proxy, to the node itself.
     let tunnel = Balancer::start(&site.three.net.ns("swc"), "127.0.0.1:0", site.three.ns(heir));
-    operator.signs_in_directly(tunnel.url);
+    operator.signs_in_directly(tunnel.url, "view", "alice");
     assert_eq!(operator.browser.errors, [""; 0]);
 }
 
@@ -168,16 +178,17 @@ impl Operator {
         self.browser.errors.retain(|error| !error.contains("status of 403"));
     }
 
-    fn signs_in_directly(&mut self, url: String) {
+    /// Signs in with an account, and sees one of the users.
+    fn signs_in_directly(&mut self, url: String, account: &str, user: &str) {
         self.url = url;
         self.browser.call("Network.clearBrowserCookies", json!({}));
         self.opens("/users", "Sign in");
         self.browser.click("[name=name]", "");
-        self.browser.write("view");
+        self.browser.write(account);
         self.browser.press("Tab");
         self.browser.write(PASSWORD);
         self.browser.enter();
-        self.reads("#list", "alice");
+        self.reads("#list", user);
     }
 
     fn tests_routes(&mut self, faults: &[Fault]) {

@@ -16,7 +16,9 @@
 
   if (document.documentElement.scrollWidth > innerWidth) flaws.push('the page is wider than the window');
   for (const table of document.querySelectorAll('.table')) {
-    if (innerWidth < 600 && table.scrollWidth > table.clientWidth) flaws.push('a table is wider than its card');
+    // The last column of past calls is the MOS.
+    const mustFit = innerWidth < 600 || table.querySelector('[data-label=Why]');
+    if (mustFit && table.scrollWidth > table.clientWidth) flaws.push('a table is wider than its card');
   }
   // axe-core does not judge the text of pictures.
   for (const element of document.querySelectorAll('svg text')) {
