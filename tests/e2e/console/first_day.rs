@@ -73,7 +73,7 @@ fn an_operator_brings_calls_into_service_in_a_browser() {
 
 /// The password that `init` has printed for a user.
 fn password_of(user: &str, said: &str) -> String {
-    let line = said.lines().find(|line| line.contains(&format!("user {user}")));
+    let line = said.lines().find(|line| line.contains(&format!("phone {user}:")));
     line.and_then(|line| line.split_whitespace().last()).expect(said).to_owned()
 }
 
@@ -111,7 +111,12 @@ impl Office {
         operator.saves("Trunk alpha is saved.");
 
         operator.opens_form("/routes", "Add a route");
-        operator.fills(&[("name", "out"), ("source", "phones"), ("ruri", "+"), ("target", "alpha")]);
+        operator.fills(&[
+            ("name", "out"),
+            ("source", "phones"),
+            ("ruri", "+"),
+            ("target", "alpha"),
+        ]);
         operator.saves("Route out is saved.");
         let by_alpha = [NATIONAL, CUBA, CUBA_WITH_00].map(|call| (call, "alpha 200"));
         self.expect(&[&by_alpha[..], &[(FAILING, "alpha 500"), (DID, "404")]].concat());
@@ -123,7 +128,12 @@ impl Office {
         operator.fills(&[("name", "beta"), ("interface", "phones"), ("peers", BETA)]);
         operator.saves("Trunk beta is saved.");
         operator.opens_form("/routes", "Add a failover group");
-        operator.fills(&[("name", "carriers"), ("trunks", "alpha"), ("trunks", "beta"), ("routes", "out")]);
+        operator.fills(&[
+            ("name", "carriers"),
+            ("trunks", "alpha"),
+            ("trunks", "beta"),
+            ("routes", "out"),
+        ]);
         operator.inspects("edit-group");
         operator.saves("Failover group carriers is saved.");
         self.expect(&[(FAILING, "alpha beta 200")]);
@@ -141,7 +151,12 @@ impl Office {
         operator.fills(&[("alias", DID.1)]);
         operator.saves("User 103 is saved.");
         operator.opens_form("/routes", "Add a route");
-        operator.fills(&[("name", "in"), ("source", "alpha"), ("source", "beta"), ("target", "phones")]);
+        operator.fills(&[
+            ("name", "in"),
+            ("source", "alpha"),
+            ("source", "beta"),
+            ("target", "phones"),
+        ]);
         operator.browser.click("#field-for-users", "");
         operator.inspects("edit-route");
         operator.saves("Route in is saved.");
@@ -175,7 +190,9 @@ impl Office {
         operator.opens_form("/configuration", "Open the editor");
         let text = "document.getElementById('field-document').value";
         assert_eq!(operator.browser.eval(&format!("{text}.includes({CARRIER_PASSWORD:?})")), false);
-        operator.browser.eval(&format!(r#"{text} = {text}.replace('"alpha", "beta"', '"beta", "alpha"')"#));
+        operator
+            .browser
+            .eval(&format!(r#"{text} = {text}.replace('"alpha", "beta"', '"beta", "alpha"')"#));
         operator.browser.follow("button", "Plan");
         operator.sees("#plan", "beta");
         operator.inspects("edit-document");

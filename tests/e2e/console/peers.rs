@@ -59,7 +59,9 @@ impl Peers {
     pub(super) fn wait_for_registration_of(&self, aor: &str) {
         wait_for("the registration with alpha", LONG, || {
             let all = self.callees["alpha"].received("REGISTER");
-            all.iter().any(|(own, _)| header(own, "To").contains(aor) && is_authorised(own)).then_some(())
+            all.iter()
+                .any(|(own, _)| header(own, "To").contains(aor) && is_authorised(own))
+                .then_some(())
         });
     }
 
@@ -82,7 +84,8 @@ impl Peers {
             request(phone, &mut dialog, "BYE", (caller, &self.password));
         }
         let after = self.calls_received();
-        let called = self.callees.keys().zip(before.iter().zip(after)).filter(|(_, (a, b))| *a != b);
+        let called =
+            self.callees.keys().zip(before.iter().zip(after)).filter(|(_, (a, b))| *a != b);
         let called: String = called.map(|(name, _)| format!("{name} ")).collect();
         format!("{called}{}", status(&reply).expect("a status"))
     }
@@ -98,15 +101,19 @@ impl Peers {
 
 /// Sends a request, answers one challenge, and returns the final response.
 fn request(phone: &Phone, dialog: &mut Dialog, method: &str, login: (&str, &str)) -> String {
-    let body = if method == "INVITE" { sdp(&phone.address.ip().to_string()) } else { String::new() };
+    let body =
+        if method == "INVITE" { sdp(&phone.address.ip().to_string()) } else { String::new() };
     let mut proof = String::new();
     loop {
         dialog.seq += 1;
         let via = phone.via(&format!("{}-{}", dialog.call_id, dialog.seq));
-        let head = dialog.request(method, &via).contact(&format!("sip:{}@{}", login.0, phone.address));
+        let head =
+            dialog.request(method, &via).contact(&format!("sip:{}@{}", login.0, phone.address));
         phone.send((SBC, 5060), &head.lines(&proof).sdp(&body));
         let (reply, _) = phone.wait(method, LONG, |own| {
-            is_final(own) && header(own, "Call-ID") == dialog.call_id && cseq(own) == (dialog.seq, method)
+            is_final(own)
+                && header(own, "Call-ID") == dialog.call_id
+                && cseq(own) == (dialog.seq, method)
         });
         let code = status(&reply).expect("a status");
         if method == "INVITE" && code != 200 {
@@ -121,7 +128,9 @@ fn request(phone: &Phone, dialog: &mut Dialog, method: &str, login: (&str, &str)
 }
 
 fn sdp(host: &str) -> String {
-    format!("v=0\r\no=- 1 1 IN IP4 {host}\r\ns=-\r\nc=IN IP4 {host}\r\nt=0 0\r\nm=audio 40000 RTP/AVP 8\r\n")
+    format!(
+        "v=0\r\no=- 1 1 IN IP4 {host}\r\ns=-\r\nc=IN IP4 {host}\r\nt=0 0\r\nm=audio 40000 RTP/AVP 8\r\n"
+    )
 }
 
 /// Accepts every request, as the peer at `address`.

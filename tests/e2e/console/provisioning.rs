@@ -46,7 +46,8 @@ impl Operator {
             let checkbox = format!("#field-{name} [value={value:?}]");
             if let Some(is_chosen) = self.browser.eval(&choose).as_bool() {
                 assert!(is_chosen, "{name} does not offer {value}");
-            } else if self.browser.eval(&format!("!!document.querySelector({checkbox:?})")) == true {
+            } else if self.browser.eval(&format!("!!document.querySelector({checkbox:?})")) == true
+            {
                 self.browser.click(&checkbox, "");
             } else {
                 self.browser.click(&format!("#field-{name}"), "");

@@ -137,7 +137,8 @@ pub(super) async fn run(channel: Channel, command: Versions, json: bool) -> Done
             show(json, &reply.into_inner(), print_versions)
         }
         Versions::Export { folder, version, force } => {
-            let request = pb::ExportVersionRequest { version: version.unwrap_or(0), without_files: false };
+            let request =
+                pb::ExportVersionRequest { version: version.unwrap_or(0), without_files: false };
             let reply = client.export(request).await.map_err(failure)?.into_inner();
             write_version(&reply, &folder, force)?;
             let document = folder.join(SHARED_DOCUMENT);

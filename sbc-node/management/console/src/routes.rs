@@ -19,9 +19,9 @@ use crate::pages::edit::trunk::Trunk;
 use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
-    self, accounts, alarms, bans, call, charts, configuration, document, erase, export, live, nodes, numbers,
-    overview, quality, queue_report, queue_setup, queues, registrations, routing, search,
-    trunk_list, trunks, users, versions,
+    self, accounts, alarms, bans, call, charts, configuration, document, erase, export, live,
+    nodes, numbers, overview, quality, queue_report, queue_setup, queues, registrations, routing,
+    search, trunk_list, trunks, users, versions,
 };
 use crate::role::Role::{Administer, Operate, View};
 use crate::show::address::CELLS;

@@ -39,36 +39,54 @@ type View = (&'static str, &'static str, Audience);
 
 /// The groups of the menu, each with its heading.
 const MENU: &[(&str, &[View])] = &[
-    ("Monitoring", &[
-        ("/", "Overview", Operators(Role::View)),
-        ("/curves", "Charts", Operators(Role::View)),
-        ("/quality", "Quality", Operators(Role::View)),
-        ("/alarms", "Alarms", Operators(Role::View)),
-    ]),
-    ("Calls", &[
-        ("/search", "Search", Everybody(Role::View)),
-        ("/calls", "Live calls", Everybody(Role::View)),
-        ("/queues", "Queues", Everybody(Role::View)),
-    ]),
-    ("Routing", &[
-        ("/trunks", "Trunks", Operators(Role::View)),
-        ("/routes", "Routes", Operators(Role::View)),
-        ("/numbers", "Numbers", Everybody(Role::View)),
-    ]),
-    ("Phones", &[
-        ("/users", "Users", Everybody(Role::View)),
-        ("/registrations", "Registrations", Everybody(Role::View)),
-    ]),
-    ("Security", &[
-        ("/bans", "Bans", Operators(Role::View)),
-        ("/blocked-callers", "Blocked callers", Operators(Role::View)),
-    ]),
-    ("System", &[
-        ("/nodes", "Nodes", Operators(Role::View)),
-        ("/configuration", "Configuration", Operators(Role::View)),
-        ("/versions", "Versions", Operators(Role::View)),
-        ("/accounts", "Accounts", Operators(Role::Administer)),
-    ]),
+    (
+        "Monitoring",
+        &[
+            ("/", "Overview", Operators(Role::View)),
+            ("/curves", "Charts", Operators(Role::View)),
+            ("/quality", "Quality", Operators(Role::View)),
+            ("/alarms", "Alarms", Operators(Role::View)),
+        ],
+    ),
+    (
+        "Calls",
+        &[
+            ("/search", "Search", Everybody(Role::View)),
+            ("/calls", "Live calls", Everybody(Role::View)),
+            ("/queues", "Queues", Everybody(Role::View)),
+        ],
+    ),
+    (
+        "Routing",
+        &[
+            ("/trunks", "Trunks", Operators(Role::View)),
+            ("/routes", "Routes", Operators(Role::View)),
+            ("/numbers", "Numbers", Everybody(Role::View)),
+        ],
+    ),
+    (
+        "Phones",
+        &[
+            ("/users", "Users", Everybody(Role::View)),
+            ("/registrations", "Registrations", Everybody(Role::View)),
+        ],
+    ),
+    (
+        "Security",
+        &[
+            ("/bans", "Bans", Operators(Role::View)),
+            ("/blocked-callers", "Blocked callers", Operators(Role::View)),
+        ],
+    ),
+    (
+        "System",
+        &[
+            ("/nodes", "Nodes", Operators(Role::View)),
+            ("/configuration", "Configuration", Operators(Role::View)),
+            ("/versions", "Versions", Operators(Role::View)),
+            ("/accounts", "Accounts", Operators(Role::Administer)),
+        ],
+    ),
 ];
 
 /// The entries of one group of the menu that a person may use.

@@ -109,7 +109,9 @@ pub fn write(
     name: &str,
     keys: Option<&Keys>,
 ) -> Result<String, EntryError> {
-    if let Some(key) = section.name_keys().iter().find(|key| keys.is_some_and(|all| all.contains_key(**key))) {
+    if let Some(key) =
+        section.name_keys().iter().find(|key| keys.is_some_and(|all| all.contains_key(**key)))
+    {
         return Err(EntryError::Value(format!("{key}: it is a part of the entry's name")));
     }
     let entries = read(document, section)?;
@@ -270,7 +272,11 @@ fn only_item(json: &Json) -> &Json {
 }
 
 fn only_table(item: &mut Item) -> Option<&mut dyn TableLike> {
-    if item.is_table_like() { item.as_table_like_mut() } else { item.get_mut(0)?.as_table_like_mut() }
+    if item.is_table_like() {
+        item.as_table_like_mut()
+    } else {
+        item.get_mut(0)?.as_table_like_mut()
+    }
 }
 
 /// A value is data. With a reference, a form could make the node show its secrets.

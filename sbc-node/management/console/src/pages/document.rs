@@ -99,7 +99,9 @@ pub(crate) async fn submit(visit: Visitor, Form(mut draft): Form<Draft>) -> Resp
     let mut attempts = 0;
     let result = loop {
         let stored = match in_force(&visit.ask).await {
-            Ok(stored) if hash_of(&stored) != draft.seen => return conflict(&visit, draft, &stored),
+            Ok(stored) if hash_of(&stored) != draft.seen => {
+                return conflict(&visit, draft, &stored);
+            }
             Ok(stored) => stored,
             Err(status) => break Err(status),
         };

@@ -203,7 +203,8 @@ fn link_to_form(visit: &Visit, route: &pb::RouteInfo, names: &[String]) -> Inlin
 
 /// The first groups that fit the filter.
 async fn groups(visit: &Visit, listing: &Listing) -> Table {
-    let mut table = Table::new(&["Group", "Trunks", "Order", ""], "There is no such group.").wide(1);
+    let mut table =
+        Table::new(&["Group", "Trunks", "Order", ""], "There is no such group.").wide(1);
     let filter = Filter::new(&listing.filter());
     let all = group::all(&visit.ask).await;
     let rows = all.iter().map(|(name, keys)| (name, entry::summary(keys, "trunks"), keys));

@@ -320,8 +320,12 @@ async fn roll_back(
     accept_losses: bool,
 ) -> Result<pb::ConfigChange, String> {
     let failed = |status: Status| words::sentence(status.message());
-    let request =
-        |parent| pb::RollbackRequest { version, parent: Some(parent), accept_losses, ..Default::default() };
+    let request = |parent| pb::RollbackRequest {
+        version,
+        parent: Some(parent),
+        accept_losses,
+        ..Default::default()
+    };
     let mut reply =
         ask.patiently(rpc!(VersionsClient.rollback(request(seen))), CHANGE_WITHIN).await;
     if reply.as_ref().is_err_and(|status| status.code() == Code::Aborted) {

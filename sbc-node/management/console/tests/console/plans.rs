@@ -29,7 +29,8 @@ async fn losses_are_accepted_only_for_the_fields_that_were_planned() {
     let mut browser = site.signed_in(Role::Administer).await;
     site.node(0).on("Entries/Plan", |_: pb::ChangeEntryRequest| Ok(with_losses()));
     let seen = seen(&browser.get("/edit/queue?name=600").await);
-    let typed = |open, action| [("name", "600"), ("seen", &*seen), ("open", open), ("action", action)];
+    let typed =
+        |open, action| [("name", "600"), ("seen", &*seen), ("open", open), ("action", action)];
     let plan = browser.submit("/edit/queue", &typed("mon", "")).await;
     plan.says(200, "All answered calls from trunk pbx would be refused.");
     plan.says(200, "Warning: agent 12 is no user.");
@@ -77,8 +78,13 @@ async fn a_trunk_of_the_document_keeps_its_password_and_its_other_keys() {
         Ok(pb::ChangeEntryReply::default())
     });
     let seen = seen(&browser.get("/edit/trunk?name=a").await);
-    let typed =
-        [("name", "a"), ("seen", &seen), ("storage", "document"), ("realm", "new"), ("username", "u")];
+    let typed = [
+        ("name", "a"),
+        ("seen", &seen),
+        ("storage", "document"),
+        ("realm", "new"),
+        ("username", "u"),
+    ];
     browser.submit("/edit/trunk", &typed).await.says(200, "Trunk a is saved.");
 }
 
@@ -86,7 +92,8 @@ async fn a_trunk_of_the_document_keeps_its_password_and_its_other_keys() {
 async fn a_barring_rule_is_confirmed_with_its_position_and_the_routes_that_lose_calls() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::Administer).await;
-    let typed = [("name", "kp"), ("ruri", "+850"), ("reject", "403"), ("days", "sat"), ("days", "sun")];
+    let typed =
+        [("name", "kp"), ("ruri", "+850"), ("reject", "403"), ("days", "sat"), ("days", "sun")];
     let plan = browser.submit("/edit/barring", &typed).await;
     plan.says(200, "Position 1 of 3, before out.");
     plan.says(200, "will not reach the later routes: out.");
@@ -113,7 +120,8 @@ async fn the_editor_applies_only_a_planned_text_and_never_over_another_change() 
     });
     let typed = |text, seen, apply| [("document", text), ("seen", seen), ("apply", apply)];
     let first = seen(&browser.get("/edit/document").await);
-    let outdated = confirmation(&browser.submit("/edit/document", &typed("a = 1\r\n", &first, "")).await);
+    let outdated =
+        confirmation(&browser.submit("/edit/document", &typed("a = 1\r\n", &first, "")).await);
 
     site.node(0).on("Versions/Export", |_: pb::ExportVersionRequest| {
         Ok(pb::ExportVersionReply { version: 43, document: "b = 1".into(), ..Default::default() })
@@ -137,11 +145,16 @@ async fn a_rollback_that_loses_calls_asks_first() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::Administer).await;
     site.node(0).on("Versions/Rollback", |request: pb::RollbackRequest| {
-        let refusal = if request.accept_losses { String::new() } else { format!("{LOSSES_REFUSAL}{LOSS}") };
+        let refusal =
+            if request.accept_losses { String::new() } else { format!("{LOSSES_REFUSAL}{LOSS}") };
         Ok(pb::ConfigChange { version: 43, changed: true, refusal, ..Default::default() })
     });
-    let typed = |losses| [("action", "rollback"), ("version", "41"), ("parent", "42"), ("losses", losses)];
-    browser.submit("/change/version", &typed("")).await.says(200, "Roll back and accept the losses");
+    let typed =
+        |losses| [("action", "rollback"), ("version", "41"), ("parent", "42"), ("losses", losses)];
+    browser
+        .submit("/change/version", &typed(""))
+        .await
+        .says(200, "Roll back and accept the losses");
     browser.submit("/change/version", &typed("accepted")).await.says(200, "Version 43 is in force");
 }
 
@@ -151,7 +164,8 @@ async fn the_configuration_page_leads_to_the_editor_where_the_cluster_keeps_the_
     let mut browser = site.signed_in(Role::Administer).await;
     let text = browser.get("/configuration").await.text();
     assert!(text.contains("Open the editor") && !text.contains("edit the file"), "{text}");
-    site.node(0).on("Versions/List", |_: pb::ListVersionsRequest| Ok(pb::ListVersionsReply::default()));
+    site.node(0)
+        .on("Versions/List", |_: pb::ListVersionsRequest| Ok(pb::ListVersionsReply::default()));
     let text = browser.get("/configuration").await.text();
     assert!(!text.contains("Open the editor") && text.contains("edit the file"), "{text}");
 }

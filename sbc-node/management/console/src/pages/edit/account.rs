@@ -20,8 +20,12 @@ impl Subject for Account {
         Field::text(NAME, "Name", ""),
         Field::text("password", "Password", "Each change needs one, and ends the sessions.")
             .of(Kind::Password),
-        Field::text("role", "Role", "`operate` can change calls, and `administer` also the configuration.")
-            .select(Choices::Words(&["view", "operate", "administer"])),
+        Field::text(
+            "role",
+            "Role",
+            "`operate` can change calls, and `administer` also the configuration.",
+        )
+        .select(Choices::Words(&["view", "operate", "administer"])),
         Field::text("tenant", "Tenant", "The one domain that it sees. Empty: it sees everything."),
         Field::text("recordings", "May hear recordings", "").of(Kind::Checkbox),
     ];

@@ -59,7 +59,8 @@ impl Choices {
             Choices::Sounds => sorted(entry::names(ask, "sound").await, ""),
             Choices::Trunks => sorted(trunk_names(ask).await, ""),
             Choices::Sources => {
-                [sorted(trunk_names(ask).await, ""), sorted(classes(ask).await, " (class)")].concat()
+                [sorted(trunk_names(ask).await, ""), sorted(classes(ask).await, " (class)")]
+                    .concat()
             }
             Choices::Targets => {
                 let groups = group::all(ask).await.into_iter().map(|(name, _)| name).collect();

@@ -137,15 +137,22 @@ impl<'a> EntryChange<'a> {
         request.accept_losses = confirmation.consent() == Consent::WithLosses;
         match ask.patiently(rpc!(EntriesClient.change(request)), SAVE_WITHIN).await {
             Ok(reply) => Ok(reply.notes),
-            Err(status) => Err(confirmation.of_losses(&status).unwrap_or_else(|| refusal_of(status))),
+            Err(status) => {
+                Err(confirmation.of_losses(&status).unwrap_or_else(|| refusal_of(status)))
+            }
         }
     }
 
     /// Makes the change among the provisioned trunks and groups.
     pub(super) async fn provision(self, ask: &Ask) -> Result<Vec<String>, Refusal> {
         let pb::ChangeEntryRequest { section: kind, name, action, json, .. } = self.request;
-        let edit =
-            pb::ProvisionEdit { kind, name, json, remove: action == "remove", ..Default::default() };
+        let edit = pb::ProvisionEdit {
+            kind,
+            name,
+            json,
+            remove: action == "remove",
+            ..Default::default()
+        };
         provision(ask, edit, self.typed, self.stored).await
     }
 }

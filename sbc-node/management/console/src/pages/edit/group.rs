@@ -26,16 +26,21 @@ impl Subject for Group {
     const LIST: &'static str = "/routes";
     const FIELDS: &'static [Field] = &[
         Field::text(NAME, "Name", "Routes and numbers use it as their target.").begins("General"),
-        Field::text("trunks", "Trunks", "A call goes to the next trunk if one is down, full or fails.")
-            .of(Kind::Sequence(Choices::Trunks))
-            .written_as(Notation::Words),
+        Field::text(
+            "trunks",
+            "Trunks",
+            "A call goes to the next trunk if one is down, full or fails.",
+        )
+        .of(Kind::Sequence(Choices::Trunks))
+        .written_as(Notation::Words),
         Field::text(ROUTES, "Use in routes", "These routes get the group as their new target.")
             .several(Choices::Routes)
             .without_key(),
         Field::text("order", "Order", "Default: as listed, or by weight if there are weights.")
             .select(Choices::Words(&["round-robin", "least-calls", "caller", "quality", "price"]))
             .begins("Load balancing"),
-        Field::text("weights", "Weights", "One for each trunk: `3, 1`").written_as(Notation::Counts),
+        Field::text("weights", "Weights", "One for each trunk: `3, 1`")
+            .written_as(Notation::Counts),
         Field::text("max-calls", "Concurrent calls", "Of the whole group. Default: no limit.")
             .written_as(Notation::Count),
         Field::text(MORE, "Other keys", "Keys of `[[group]]` as JSON: `{\"max-trunks\": 2}`")
@@ -58,7 +63,8 @@ impl Subject for Group {
     ) -> Result<Vec<String>, Refusal> {
         let routes = typed.list(ROUTES);
         if stored.is_some_and(|stored| stored.is_provisioned) && !routes.is_empty() {
-            let why = "this group is provisioned: choose it as the target in the form of each route";
+            let why =
+                "this group is provisioned: choose it as the target in the form of each route";
             return Err(Refusal::Field(ROUTES, why.to_owned()));
         }
         let keys = keys_of(Self::FIELDS, typed, &Original::keys_of(stored))?;

@@ -277,7 +277,9 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
     };
     let seen = match &refusal {
         Refusal::Stale(stored) => stored.as_ref().map(Original::hash).unwrap_or_default(),
-        Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => typed.get("seen").to_owned(),
+        Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => {
+            typed.get("seen").to_owned()
+        }
     };
     let mut page = Page::new::<S>(&visit, &typed, seen);
     let status = match refusal {
@@ -358,7 +360,8 @@ async fn provision(
     let parent = stored.and_then(|stored| stored.version);
     let confirmation = Confirmation::new(typed, None);
     let accept_losses = confirmation.consent() == Consent::WithLosses;
-    let request = pb::ProvisionRequest { edits: vec![edit], parent, accept_losses, ..Default::default() };
+    let request =
+        pb::ProvisionRequest { edits: vec![edit], parent, accept_losses, ..Default::default() };
     match ask.patiently(rpc!(ProvisioningClient.provision(request)), SAVE_WITHIN).await {
         Ok(reply) => Ok(reply.notes),
         Err(status) if status.code() == Code::Aborted && stored.is_none() => {

@@ -37,45 +37,92 @@ const QUEUE_FIELDS: &[Field] = &[
         .of(Kind::Lines)
         .written_as(Tiers),
     Field::text("ring-time", "Ring time", "For each agent. Default: `20s`").written_as(Span),
-    Field::text("wrap-up", "Wrap-up time", "An agent receives no new call for this long after a call.")
-        .written_as(Span),
-    Field::text("max-misses", "Missed calls", "This many in a row pause an agent; 0 for never. Default: 1.")
-        .written_as(Count),
-    Field::text("accept-sound", "Prompt for external agents", "Asks for a DTMF digit, so that voicemail cannot answer.")
-        .of(SOUND),
+    Field::text(
+        "wrap-up",
+        "Wrap-up time",
+        "An agent receives no new call for this long after a call.",
+    )
+    .written_as(Span),
+    Field::text(
+        "max-misses",
+        "Missed calls",
+        "This many in a row pause an agent; 0 for never. Default: 1.",
+    )
+    .written_as(Count),
+    Field::text(
+        "accept-sound",
+        "Prompt for external agents",
+        "Asks for a DTMF digit, so that voicemail cannot answer.",
+    )
+    .of(SOUND),
     Field::text("accept-key", "Digit that accepts", "Default: `1`"),
-    Field::text("music", "Music on hold", "Played while callers wait.").of(SOUND).begins("Announcements"),
+    Field::text("music", "Music on hold", "Played while callers wait.")
+        .of(SOUND)
+        .begins("Announcements"),
     Field::text("greeting", "Greeting", "Callers hear it to its end first.").of(SOUND),
-    Field::text("positions", "Positions", "The sounds for position 1, 2 and so on. The last one covers the rest.")
-        .written_as(List),
+    Field::text(
+        "positions",
+        "Positions",
+        "The sounds for position 1, 2 and so on. The last one covers the rest.",
+    )
+    .written_as(List),
     Field::text("position-every", "Announce every", "Default: `60s`").written_as(Span),
-    Field::text("goodbye", "Exit announcement", "Played before a caller is disconnected.").of(SOUND),
-    Field::text("open", "Opening hours", "One line each: `mon-fri 08:00-18:00`. Default: always open.")
-        .of(Kind::Lines)
-        .written_as(Hours)
-        .begins("Schedule"),
-    Field::text("holidays", "Holidays", "`2027-03-29`, each year `12-25`, or several days as `12-24..01-01`")
-        .of(Kind::Lines)
-        .written_as(List),
+    Field::text("goodbye", "Exit announcement", "Played before a caller is disconnected.")
+        .of(SOUND),
+    Field::text(
+        "open",
+        "Opening hours",
+        "One line each: `mon-fri 08:00-18:00`. Default: always open.",
+    )
+    .of(Kind::Lines)
+    .written_as(Hours)
+    .begins("Schedule"),
+    Field::text(
+        "holidays",
+        "Holidays",
+        "`2027-03-29`, each year `12-25`, or several days as `12-24..01-01`",
+    )
+    .of(Kind::Lines)
+    .written_as(List),
     Field::text("time-zone", "Time zone", "`Europe/Lisbon`. Default: the time zone of the routes."),
-    Field::text("size", "Maximum callers", "Default: 100.").written_as(Count).begins("Limits and overflow"),
+    Field::text("size", "Maximum callers", "Default: 100.")
+        .written_as(Count)
+        .begins("Limits and overflow"),
     Field::text("max-wait", "Longest wait", "`10m`, or `off`. Default: `1h`").written_as(Span),
     Field::text("fallback", "Fallback", "Receives the callers that may not wait."),
-    Field::text("without-agents", "Without agents", "Callers `wait`, or go to the `fallback`. Default: `wait`")
-        .select(Choices::Words(&["wait", "fallback"])),
+    Field::text(
+        "without-agents",
+        "Without agents",
+        "Callers `wait`, or go to the `fallback`. Default: `wait`",
+    )
+    .select(Choices::Words(&["wait", "fallback"])),
     Field::text("leave.key", "Digit to leave", "Such as `0`. Default: none.")
         .enabling_table()
         .begins("Leaving and callback"),
     Field::text("leave.to", "Leaving goes to", "Default: the fallback."),
-    Field::text("callback.key", "Digit for a callback", "Such as `1`. Default: none.").enabling_table(),
-    Field::text("callback.accepted", "Callback accepted", "Confirms the callback; required with the digit.")
-        .of(SOUND),
-    Field::text("callback.refused", "Callback refused", "Played if the caller's number is withheld or barred.")
-        .of(SOUND),
-    Field::text("service-level", "Service level", "Reports count a wait up to this as in time. Default: `20s`")
-        .written_as(Span)
-        .begins("Advanced"),
-    Field::text(MORE, "Other keys", "Keys of `[[queue]]` as JSON: `{\"priority\": 5}`").of(Kind::Json),
+    Field::text("callback.key", "Digit for a callback", "Such as `1`. Default: none.")
+        .enabling_table(),
+    Field::text(
+        "callback.accepted",
+        "Callback accepted",
+        "Confirms the callback; required with the digit.",
+    )
+    .of(SOUND),
+    Field::text(
+        "callback.refused",
+        "Callback refused",
+        "Played if the caller's number is withheld or barred.",
+    )
+    .of(SOUND),
+    Field::text(
+        "service-level",
+        "Service level",
+        "Reports count a wait up to this as in time. Default: `20s`",
+    )
+    .written_as(Span)
+    .begins("Advanced"),
+    Field::text(MORE, "Other keys", "Keys of `[[queue]]` as JSON: `{\"priority\": 5}`")
+        .of(Kind::Json),
 ];
 
 const GROUP_FIELDS: &[Field] = &[
@@ -150,7 +197,8 @@ mod tests {
 
     #[test]
     fn an_empty_key_turns_callbacks_off() {
-        let keys = json!({ "music": "m", "callback": { "key": "1", "accepted": "a", "attempts": 2 } });
+        let keys =
+            json!({ "music": "m", "callback": { "key": "1", "accepted": "a", "attempts": 2 } });
         let stored = keys.as_object().unwrap();
         let mut values = values_of(QUEUE_FIELDS, "600", stored);
         values.set("callback.key", "");

@@ -21,8 +21,8 @@ const POSITION: &str = "position";
 /// No route can have this name.
 const LAST: &str = "(last)";
 
-const SOURCE_FIELD: Field =
-    Field::text("source", "From trunks", "Default: calls from any trunk.").several(Choices::Sources);
+const SOURCE_FIELD: Field = Field::text("source", "From trunks", "Default: calls from any trunk.")
+    .several(Choices::Sources);
 const CALLER_FIELD: Field =
     Field::text("from", "Caller prefixes", "Default: any caller.").written_as(Notation::Prefixes);
 const HOURS_FIELD: Field = Field::text("hours", "Hours", "`08:00-18:00`. Default: all day.");
@@ -41,19 +41,35 @@ const ROUTE_FIELDS: &[Field] = &[
     Field::text(NAME, "Name", "CDRs and logs show it.").begins("General"),
     POSITION_FIELD,
     SOURCE_FIELD.begins("Conditions"),
-    Field::text("ruri", "Called prefixes", "After number translation: `+4930, +4940`. Default: any.")
-        .written_as(Notation::Prefixes),
-    Field::text("ruri-regex", "Called pattern", "A regular expression instead of prefixes: `^1\\d\\d$`"),
-    Field::text("for-users", "Local users only", "Matches users, queues, ring groups and their DIDs.")
-        .checkbox(),
+    Field::text(
+        "ruri",
+        "Called prefixes",
+        "After number translation: `+4930, +4940`. Default: any.",
+    )
+    .written_as(Notation::Prefixes),
+    Field::text(
+        "ruri-regex",
+        "Called pattern",
+        "A regular expression instead of prefixes: `^1\\d\\d$`",
+    ),
+    Field::text(
+        "for-users",
+        "Local users only",
+        "Matches users, queues, ring groups and their DIDs.",
+    )
+    .checkbox(),
     CALLER_FIELD,
     HOURS_FIELD,
     DAYS_FIELD,
     Field::text("target", "Target", "A trunk or a failover group.")
         .select(Choices::Targets)
         .begins("Destination"),
-    Field::text("numbers", "Look up in Numbers", "Instead of a target: the trunk that the DID is assigned to.")
-        .checkbox(),
+    Field::text(
+        "numbers",
+        "Look up in Numbers",
+        "Instead of a target: the trunk that the DID is assigned to.",
+    )
+    .checkbox(),
     Field::text("strip", "Strip digits", "How many to remove from the front of the called number.")
         .written_as(Notation::Count),
     Field::text("prepend", "Prepend", "Put in front of the called number after stripping."),
@@ -168,12 +184,14 @@ fn remarks(others: &RouteList, index: usize, keys: &Keys) -> Vec<Note> {
     let (earlier, later) = others.overlapping(index, keys);
     let mut position = Note::new(Tone::Info, position);
     if !earlier.is_empty() {
-        let advice = format!("Earlier routes keep the calls that they match: {}.", listed(&earlier));
+        let advice =
+            format!("Earlier routes keep the calls that they match: {}.", listed(&earlier));
         position = position.advice(advice);
     }
     let mut remarks = vec![position];
     if !later.is_empty() {
-        let taken = format!("Calls that match it will not reach the later routes: {}.", listed(&later));
+        let taken =
+            format!("Calls that match it will not reach the later routes: {}.", listed(&later));
         remarks.push(Note::new(Tone::Warn, taken));
     }
     remarks

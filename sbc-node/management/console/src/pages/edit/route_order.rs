@@ -96,7 +96,8 @@ impl RouteList {
             return false;
         }
         let (wide, narrow) = (values(old, "ruri"), beginnings(new));
-        let extends = |prefix: &&str| wide.iter().any(|own| prefix.starts_with(own) && prefix != own);
+        let extends =
+            |prefix: &&str| wide.iter().any(|own| prefix.starts_with(own) && prefix != own);
         if narrow.iter().any(extends) || (wide.is_empty() && !narrow.is_empty()) {
             return true;
         }
@@ -113,7 +114,8 @@ impl RouteList {
         let covers = |all: &[&str], some: &[&str]| {
             some.iter().all(|name| all.iter().any(|source| self.includes(source, name)))
         };
-        !narrow.is_empty() && (wide.is_empty() || (covers(&wide, &narrow) && !covers(&narrow, &wide)))
+        !narrow.is_empty()
+            && (wide.is_empty() || (covers(&wide, &narrow) && !covers(&narrow, &wide)))
     }
 }
 
@@ -205,7 +207,8 @@ mod tests {
     #[test]
     fn routes_overlap_unless_their_sources_or_numbers_exclude_each_other() {
         let list = office();
-        let (earlier, later) = list.overlapping(3, &keys(&json!({ "source": "pbx", "ruri": "+5" })));
+        let (earlier, later) =
+            list.overlapping(3, &keys(&json!({ "source": "pbx", "ruri": "+5" })));
         assert_eq!((earlier, later), (vec!["to-phones", "bar"], vec!["out", "rest"]));
     }
 }

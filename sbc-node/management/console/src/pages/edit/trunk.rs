@@ -141,7 +141,8 @@ impl Subject for Trunk {
         }
         let mut notes = change.save(ask).await?;
         if stored.is_none() {
-            notes.push("to send calls through it, add it to a route or a failover group".to_owned());
+            notes
+                .push("to send calls through it, add it to a route or a failover group".to_owned());
         }
         Ok(notes)
     }

@@ -16,7 +16,8 @@ impl Subject for User {
     const PATH: &'static str = "/edit/user";
     const LIST: &'static str = "/users";
     const FIELDS: &'static [Field] = &[
-        Field::text(NAME, "Name", "With its domain if domains are tenants: `100@b.example`").begins("Account"),
+        Field::text(NAME, "Name", "With its domain if domains are tenants: `100@b.example`")
+            .begins("Account"),
         Field::text("password", "Password", "Empty: the stored one stays.").of(Kind::Password),
         Field::text("address", "Addresses", "Empty: the name at every domain."),
         Field::text("alias", "DIDs and aliases", "Numbers that ring the user: `+49305551234, 10`"),
