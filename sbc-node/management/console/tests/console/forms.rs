@@ -101,7 +101,7 @@ async fn a_stale_form_neither_saves_nor_removes_until_it_is_sent_again() {
     browser.submit("/edit/number", &typed(&before, "remove")).await.says(409, "somebody else");
     let page = browser.submit("/edit/number", &typed(&before, "")).await;
     page.says(409, "Stored now: theirs");
-    assert!(input(&page, "target").contains(r#"value="mine""#));
+    assert!(page.html.contains(r#"<option value="mine" selected>"#));
     assert!(site.node(0).requests(PROVISION).is_empty());
 
     let now = seen(&page);
