@@ -168,7 +168,7 @@ impl Office {
         operator.opens_form("/routes", "Add a barring rule");
         operator.fills(&[("name", "bar-cuba"), ("ruri", "+53")]);
         operator.browser.follow("button", "Save");
-        operator.sees("#plan", "Position 2 of 4, before out.");
+        operator.sees("#plan", "Position 1 of 4, before route phones.");
         operator.sees("#plan", "of the answered calls would be refused");
         operator.inspects("edit-barring-plan");
         operator.browser.follow("#plan button", "Apply and accept the losses");

@@ -135,7 +135,8 @@ fn sdp(host: &str) -> String {
 
 /// Accepts every request, as the peer at `address`.
 fn answer(request: &str, address: &str) -> Vec<String> {
-    if request.starts_with("ACK") || status(request).is_some() {
+    let is_keepalive = request.trim().is_empty();
+    if is_keepalive || request.starts_with("ACK") || status(request).is_some() {
         return Vec::new();
     }
     let ok = response(request, "200 OK", "b");

@@ -95,7 +95,7 @@ async fn a_barring_rule_is_confirmed_with_its_position_and_the_routes_that_lose_
     let typed =
         [("name", "kp"), ("ruri", "+850"), ("reject", "403"), ("days", "sat"), ("days", "sun")];
     let plan = browser.submit("/edit/barring", &typed).await;
-    plan.says(200, "Position 1 of 3, before out.");
+    plan.says(200, "Position 1 of 3, before route out.");
     plan.says(200, "will not reach the later routes: out.");
     let action = confirmation(&plan);
     let confirmed = [&typed[..], &[("action", &action)]].concat();
@@ -104,6 +104,11 @@ async fn a_barring_rule_is_confirmed_with_its_position_and_the_routes_that_lose_
     for part in [r#"before: Some("out")"#, r#"["sat","sun"]"#, "accept_losses: false"] {
         assert!(sent.contains(part), "{sent}");
     }
+    let open = [("name", "fr"), ("ruri", "+33"), ("target", "alpha")];
+    browser
+        .submit("/edit/route", &open)
+        .await
+        .says(200, "callers from every trunk can use this route");
     let unbounded = [("name", "all"), ("reject", "403")];
     browser.submit("/edit/barring", &unbounded).await.says(400, "see the field “Barred prefixes”");
 }

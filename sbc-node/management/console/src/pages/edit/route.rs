@@ -178,7 +178,9 @@ async fn other_routes(ask: &Ask, name: &str) -> Result<(RouteList, Option<usize>
 /// Says where a route goes and which routes it competes with. The replay knows only the last day's calls.
 fn remarks(others: &RouteList, index: usize, keys: &Keys) -> Vec<Note> {
     let position = match others.name_at(index) {
-        Some(next) => format!("Position {} of {}, before {next}.", index + 1, others.len() + 1),
+        Some(next) => {
+            format!("Position {} of {}, before route {next}.", index + 1, others.len() + 1)
+        }
         None => format!("Position {}, after all other routes.", index + 1),
     };
     let (earlier, later) = others.overlapping(index, keys);
@@ -193,6 +195,11 @@ fn remarks(others: &RouteList, index: usize, keys: &Keys) -> Vec<Note> {
         let taken =
             format!("Calls that match it will not reach the later routes: {}.", listed(&later));
         remarks.push(Note::new(Tone::Warn, taken));
+    }
+    let restrictions = ["source", "realm", "user", "tenant", "for-users", "reject"];
+    if !restrictions.iter().any(|key| keys.contains_key(*key)) {
+        let open = "No trunk is ticked, so callers from every trunk can use this route, carriers included.";
+        remarks.push(Note::new(Tone::Warn, open));
     }
     remarks
 }

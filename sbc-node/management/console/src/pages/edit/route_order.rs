@@ -28,6 +28,8 @@ const CONDITIONS: [&str; 16] = [
     "numbers",
 ];
 
+const EMERGENCY_DIGITS_MAX: usize = 5;
+
 pub(super) struct RouteList {
     routes: Vec<(String, Keys)>,
     /// The class of each trunk.
@@ -55,7 +57,7 @@ impl RouteList {
     pub(super) fn automatic_index(&self, new: &Keys) -> usize {
         let must_follow = |old: &Keys| {
             if new.contains_key("reject") {
-                !is_exempt_from_barring(old)
+                !is_barring(old) && !is_emergency(old)
             } else {
                 !is_barring(old) && self.is_more_general(old, new)
             }
@@ -152,9 +154,9 @@ fn is_barring(route: &Keys) -> bool {
     has(route, "reject") && (has(route, "ruri") || CONDITIONS.iter().any(|key| has(route, key)))
 }
 
-/// A new barring rule leaves emergency numbers and calls to local users alone.
-fn is_exempt_from_barring(route: &Keys) -> bool {
-    is_barring(route) || has(route, "for-users") || whole_numbers(route).is_some()
+/// Whether a route takes only short numbers such as 112. A new barring rule must not get in front of it.
+fn is_emergency(route: &Keys) -> bool {
+    whole_numbers(route).is_some_and(|all| all.iter().all(|it| it.len() <= EMERGENCY_DIGITS_MAX))
 }
 
 #[cfg(test)]
@@ -186,8 +188,8 @@ mod tests {
     #[test]
     fn a_new_route_goes_before_the_first_more_general_one_and_never_before_barring() {
         for (route, next) in [
-            (json!({ "ruri": "+850", "reject": 403 }), Some("phones-out")),
-            (json!({ "ruri": "11", "reject": 403 }), Some("out")),
+            (json!({ "ruri": "+850", "reject": 403 }), Some("to-phones")),
+            (json!({ "ruri": "11", "reject": 403 }), Some("to-phones")),
             (json!({ "source": "alpha", "from": "+666", "reject": 403 }), Some("numbers")),
             (json!({ "source": ["pbx", "phones"], "ruri": "+33" }), Some("phones-out")),
             (json!({ "source": "pbx", "ruri": "+5312" }), Some("out")),
