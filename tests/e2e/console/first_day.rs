@@ -190,11 +190,11 @@ impl Office {
         operator.opens_form("/configuration", "Open the editor");
         let text = "document.getElementById('field-document').value";
         assert_eq!(operator.browser.eval(&format!("{text}.includes({CARRIER_PASSWORD:?})")), false);
-        operator
-            .browser
-            .eval(&format!(r#"{text} = {text}.replace('"alpha", "beta"', '"beta", "alpha"')"#));
+        operator.browser.eval(&format!(
+            r#"{text} = {text}.replace('trunks = ["alpha", "beta"]', 'trunks = ["beta", "alpha"]')"#
+        ));
         operator.browser.follow("button", "Plan");
-        operator.sees("#plan", "beta");
+        operator.sees("#plan", "carriers");
         operator.inspects("edit-document");
         operator.browser.follow("#plan button", "Apply");
         operator.sees("#outcome", "is in force.");
