@@ -86,6 +86,12 @@ async fn a_trunk_of_the_document_keeps_its_password_and_its_other_keys() {
         ("username", "u"),
     ];
     browser.submit("/edit/trunk", &typed).await.says(200, "Trunk a is saved.");
+
+    site.node(0).on("Entries/Plan", |_: pb::ChangeEntryRequest| {
+        Err::<pb::ConfigChange, _>(Status::invalid_argument("there is no trunk a"))
+    });
+    let removal = [("name", "a"), ("seen", &seen), ("action", "remove")];
+    browser.submit("/edit/trunk", &removal).await.says(400, "It is still in use.");
 }
 
 #[tokio::test]

@@ -85,7 +85,7 @@ pub(super) async fn read_provisionable(
 /// The change of one entry by a form.
 pub(super) struct EntryChange<'a> {
     pub(super) request: pb::ChangeEntryRequest,
-    /// What the console itself knows about its effects. With any, the plan is shown before the change.
+    /// The console's own notes on the effects. With any, the plan is shown before the change.
     pub(super) remarks: Vec<Note>,
     typed: &'a Values,
     stored: Option<&'a Original>,

@@ -131,7 +131,7 @@ pub(crate) enum Refusal {
     Field(&'static str, String),
     Node(Status),
     /// Somebody else has changed the thing, or removed it.
-    Stale(Option<Original>),
+    Stale(Option<Box<Original>>),
     /// The person has to confirm the plan first.
     Unconfirmed(Box<Review>),
 }
@@ -276,7 +276,7 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
         Err(refusal) => refusal,
     };
     let seen = match &refusal {
-        Refusal::Stale(stored) => stored.as_ref().map(Original::hash).unwrap_or_default(),
+        Refusal::Stale(stored) => stored.as_deref().map(Original::hash).unwrap_or_default(),
         Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => {
             typed.get("seen").to_owned()
         }
@@ -291,6 +291,15 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             let what = "The change is not confirmed, and may or may not be made.";
             let why = words::sentence(status.message());
             page.note = Some(Note::new(Tone::Bad, what).advice(prose(&why)));
+            http_status(&status)
+        }
+        // The node describes the configuration after the removal: "there is no trunk x".
+        Refusal::Node(status) if is_removal && status.code() == Code::InvalidArgument => {
+            let why = status.message();
+            page.refuse(
+                None,
+                &format!("it is still in use. Removing it would cause this error: {why}"),
+            );
             http_status(&status)
         }
         Refusal::Node(status) => {
@@ -331,7 +340,7 @@ async fn change<S: Subject>(
     loop {
         let stored = match S::read(ask, name).await {
             Ok(stored) if stored.hash() == seen => stored,
-            Ok(stored) => return Err(Refusal::Stale(Some(stored))),
+            Ok(stored) => return Err(Refusal::Stale(Some(Box::new(stored)))),
             Err(status) if status.code() == Code::NotFound => return Err(Refusal::Stale(None)),
             Err(status) => return Err(status.into()),
         };

@@ -157,7 +157,7 @@ fn keys_with_password(typed: &Values, stored: &Keys) -> Result<Keys, Refusal> {
     let password = typed.exact(PASSWORD);
     let missing: Vec<&'static str> =
         ["realm", "username"].into_iter().filter(|field| typed.get(field).is_empty()).collect();
-    match missing.as_slice() {
+    match *missing.as_slice() {
         [] => {}
         [_, _] if password.is_empty() => return keys_of(Trunk::FIELDS, typed, stored),
         [field, ..] => {
