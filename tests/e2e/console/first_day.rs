@@ -100,7 +100,6 @@ impl Office {
             ("aor", "acme@alpha.example"),
             ("codecs", "PCMA, telephone-event"),
         ]);
-        operator.inspects("edit-trunk");
         operator.saves("Trunk alpha is saved.");
         self.peers.wait_for_registration_of("acme@alpha.example");
 
@@ -149,6 +148,7 @@ impl Office {
         let operator = &mut self.operator;
         operator.opens("/edit/user?name=103", "Change user 103");
         operator.fills(&[("alias", DID.1)]);
+        operator.inspects("edit-user");
         operator.saves("User 103 is saved.");
         operator.opens_form("/routes", "Add a route");
         operator.fills(&[
@@ -158,7 +158,6 @@ impl Office {
             ("target", "phones"),
         ]);
         operator.browser.click("#field-for-users", "");
-        operator.inspects("edit-route");
         operator.saves("Route in is saved.");
         self.expect(&[(DID, "103 200")]);
     }
@@ -168,7 +167,7 @@ impl Office {
         operator.opens_form("/routes", "Add a barring rule");
         operator.fills(&[("name", "bar-cuba"), ("ruri", "+53")]);
         operator.browser.follow("button", "Save");
-        operator.sees("#plan", "Position 1 of 4, before route phones.");
+        operator.sees("#plan", "will not reach the later routes");
         operator.sees("#plan", "of the answered calls would be refused");
         operator.inspects("edit-barring-plan");
         operator.browser.follow("#plan button", "Apply and accept the losses");

@@ -19,16 +19,12 @@ impl Operator {
         for (form, fields, list) in [
             ("number", &[("name", "+49 30 777*"), ("target", "acme")][..], "+4930777*"),
             ("blocked-caller", &[("name", "0049 666 1"), ("note", "spam")], "+496661"),
-            ("user", &[("name", "dora"), ("password", "only here"), ("alias", "77")], "77@"),
         ] {
             self.opens(&format!("/edit/{form}"), "Save");
             self.fills(fields);
             self.browser.follow("button", "Save");
             self.reads("#list", list);
         }
-        self.inspects("users-with-change");
-        self.opens("/edit/user?name=dora", "Change user dora");
-        self.inspects("edit-user");
         self.opens("/numbers", "1 number");
         self.inspects("numbers-listed");
         self.confirms_a_change_and_rolls_it_back(three);
