@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use self::Audience::{Everybody, Operators};
 use crate::ask::{Ask, Gap};
 use crate::role::Role;
+use crate::secret::SessionKey;
 use crate::show::inline::{Button, Inline, prose, text};
 use crate::show::table::{Choice, Choices, Note};
 use crate::show::time::Time;
@@ -140,6 +141,7 @@ pub(crate) struct Visit {
     pub(crate) fleet: FleetView,
     /// The CSRF token, which every change has to carry.
     pub(crate) token: String,
+    pub(crate) session_key: SessionKey,
     /// Path and query of the page.
     pub(crate) address: String,
     /// The outcome of the change that led to this page.

@@ -24,7 +24,7 @@ use super::gate::{Gate, PAGES_MAX};
 use super::prefix::FromRoot;
 use crate::ask::{Ask, Person};
 use crate::role::Role;
-use crate::secret;
+use crate::secret::{self, SessionKey};
 use crate::show::address;
 use crate::show::inline::prose;
 use crate::show::table::Note;
@@ -153,6 +153,7 @@ async fn identify(
         ask: Ask::new(gate.cluster.nodes(), person),
         fleet: FleetView::default(),
         token: secret::hash("form", cookie),
+        session_key: SessionKey::new(cookie),
         address: page_of(gate, entrance, parts),
         outcome,
     })

@@ -43,7 +43,7 @@ async fn losses_are_accepted_only_for_the_fields_that_were_planned() {
 }
 
 #[tokio::test]
-async fn the_losses_of_a_provisioned_trunk_can_be_accepted_and_its_password_is_asked_again() {
+async fn the_losses_of_a_provisioned_trunk_can_be_accepted_without_typing_its_password_again() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::Administer).await;
     site.node(0).on("Provisioning/Provision", |request: pb::ProvisionRequest| {
@@ -54,10 +54,36 @@ async fn the_losses_of_a_provisioned_trunk_can_be_accepted_and_its_password_is_a
     });
     let typed = [("name", "a"), ("realm", "r"), ("username", "u"), ("password", "hunter2")];
     let plan = browser.submit("/edit/trunk", &typed).await;
-    assert!(!plan.html.contains("hunter2") && plan.html.contains(r#""new-password" required"#));
+    assert!(!plan.html.contains("hunter2") && !plan.html.contains(r#""new-password" required"#));
     let action = confirmation(&plan);
-    let confirmed = [&typed[..], &[("action", &action)]].concat();
-    browser.submit("/edit/trunk", &confirmed).await.says(200, "Trunk a is saved.");
+    let sealed = plan.html.split_once(r#"name="sealed-password" value=""#).unwrap().1;
+    let sealed = sealed.split('"').next().unwrap();
+    let confirmed =
+        |sealed| [&typed[..3], &[("action", &*action), ("sealed-password", sealed)]].concat();
+    let altered = browser.submit("/edit/trunk", &confirmed(&sealed[4..])).await;
+    altered.says(400, "Type the new password again.");
+    browser.submit("/edit/trunk", &confirmed(sealed)).await.says(200, "Trunk a is saved.");
+    let sent = site.node(0).requests("Provisioning/Provision");
+    assert!(sent.len() == 2 && sent.iter().all(|request| request.contains("hunter2")), "{sent:?}");
+}
+
+#[tokio::test]
+async fn an_earlier_release_refuses_new_forms_and_accepted_losses_with_a_reason() {
+    let site = Site::start().await;
+    let mut browser = site.signed_in(Role::Administer).await;
+    site.node(0).on("Entries/Plan", |_: pb::ChangeEntryRequest| {
+        Err::<pb::ConfigChange, _>(Status::unimplemented(""))
+    });
+    site.node(0).on("Entries/Change", |_: pb::ChangeEntryRequest| {
+        Err::<pb::ChangeEntryReply, _>(Status::invalid_argument(format!("{LOSSES_REFUSAL}{LOSS}")))
+    });
+    let route = [("name", "fr"), ("ruri", "+33"), ("target", "alpha")];
+    browser.submit("/edit/route", &route).await.says(409, "update the cell");
+    assert!(site.node(0).requests("Entries/Change").is_empty());
+
+    let action = confirmation(&browser.submit("/edit/queue", &[("name", "601")]).await);
+    let confirmed = [("name", "601"), ("action", &action)];
+    browser.submit("/edit/queue", &confirmed).await.says(400, "Calls would be lost");
 }
 
 #[tokio::test]
@@ -91,7 +117,7 @@ async fn a_trunk_of_the_document_keeps_its_password_and_its_other_keys() {
         Err::<pb::ConfigChange, _>(Status::invalid_argument("there is no trunk a"))
     });
     let removal = [("name", "a"), ("seen", &seen), ("action", "remove")];
-    browser.submit("/edit/trunk", &removal).await.says(400, "It is still in use.");
+    browser.submit("/edit/trunk", &removal).await.says(400, "The configuration still needs it.");
 }
 
 #[tokio::test]

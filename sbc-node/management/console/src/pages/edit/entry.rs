@@ -17,6 +17,11 @@ use crate::pages::plan::Plan;
 use crate::show::table::Note;
 use crate::show::words;
 
+/// The only sections that a cell of an earlier release lists and changes.
+const EARLIER_SECTIONS: [&str; 3] = ["queue", "ring-group", "sound"];
+const EARLIER_RELEASE: &str = "a cell of an earlier release has no forms for the trunks, groups and \
+    routes of its document: update the cell, or use the editor under Configuration";
+
 /// The entries of these sections of the operator's document, in their order.
 pub(crate) async fn list(ask: &Ask, sections: &[&str]) -> Result<pb::ListEntriesReply, Status> {
     let request =
@@ -56,7 +61,13 @@ pub(super) async fn read(
 ) -> Result<Original, Status> {
     let reply = list(ask, &[section]).await?;
     let entry = reply.entries.iter().find(|entry| entry.name == name);
-    let entry = entry.ok_or_else(|| Status::not_found(format!("there is no {section} {name}")))?;
+    let Some(entry) = entry else {
+        let mut why = format!("there is no {section} {name}");
+        if ask.cell().is_some() && !EARLIER_SECTIONS.contains(&section) {
+            why = format!("{why} to change. Note that {EARLIER_RELEASE}");
+        }
+        return Err(Status::not_found(why));
+    };
     let keys = parse(&entry.json)?;
     let values = values_of(fields, name, &keys);
     Ok(Original { values, keys, version: Some(reply.version), ..Original::default() })
@@ -123,29 +134,23 @@ impl<'a> EntryChange<'a> {
         let EntryChange { mut request, remarks, typed, .. } = self;
         let confirmation = Confirmation::new(typed, request.before.as_deref());
         if confirmation.consent() == Consent::Missing {
-            let planned = ask.patiently(rpc!(EntriesClient.plan(request.clone())), SAVE_WITHIN);
-            let change = match planned.await {
-                // A cell of an earlier release still refuses losses when it makes the change.
-                Err(status) if status.code() == Code::Unimplemented => pb::ConfigChange::default(),
-                change => change.map_err(refusal_of)?,
-            };
-            let plan = Plan::of(change, remarks);
+            let plan = Plan::of(plan(ask, &request).await?, remarks);
             if plan.needs_review() {
                 return Err(confirmation.request(plan));
             }
         }
         request.accept_losses = confirmation.consent() == Consent::WithLosses;
-        match ask.patiently(rpc!(EntriesClient.change(request)), SAVE_WITHIN).await {
+        match ask.patiently(rpc!(EntriesClient.change(request.clone())), SAVE_WITHIN).await {
             Ok(reply) => Ok(reply.notes),
             Err(status) => {
-                Err(confirmation.of_losses(&status).unwrap_or_else(|| refusal_of(status)))
+                Err(confirmation.of_losses(&status).unwrap_or_else(|| refusal_of(status, &request)))
             }
         }
     }
 
     /// Makes the change among the provisioned trunks and groups.
     pub(super) async fn provision(self, ask: &Ask) -> Result<Vec<String>, Refusal> {
-        let pb::ChangeEntryRequest { section: kind, name, action, json, .. } = self.request;
+        let pb::ChangeEntryRequest { section: kind, name, action, json, .. } = self.request.clone();
         let edit = pb::ProvisionEdit {
             kind,
             name,
@@ -153,13 +158,35 @@ impl<'a> EntryChange<'a> {
             remove: action == "remove",
             ..Default::default()
         };
-        provision(ask, edit, self.typed, self.stored).await
+        match provision(ask, edit, self.typed, self.stored).await {
+            Err(Refusal::Node(status)) => Err(refusal_of(status, &self.request)),
+            result => result,
+        }
     }
 }
 
-fn refusal_of(status: Status) -> Refusal {
+async fn plan(ask: &Ask, request: &pb::ChangeEntryRequest) -> Result<pb::ConfigChange, Refusal> {
+    match ask.patiently(rpc!(EntriesClient.plan(request.clone())), SAVE_WITHIN).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            if !EARLIER_SECTIONS.contains(&request.section.as_str()) {
+                return Err(Status::failed_precondition(EARLIER_RELEASE).into());
+            }
+            // A cell of an earlier release still refuses losses when it makes the change.
+            Ok(pb::ConfigChange::default())
+        }
+        change => change.map_err(|status| refusal_of(status, request)),
+    }
+}
+
+fn refusal_of(status: Status, request: &pb::ChangeEntryRequest) -> Refusal {
+    let message = status.message();
     match status.code() {
-        Code::AlreadyExists => Refusal::Field(NAME, status.message().to_owned()),
+        Code::AlreadyExists => Refusal::Field(NAME, message.to_owned()),
+        // The node describes the configuration after the removal: "there is no trunk x".
+        Code::InvalidArgument if request.action == "remove" => Status::invalid_argument(format!(
+            "the configuration still needs it. Removing it would cause this error: {message}"
+        ))
+        .into(),
         _ => status.into(),
     }
 }

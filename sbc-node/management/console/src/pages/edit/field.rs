@@ -10,6 +10,7 @@ use crate::show::inline::{Inline, code, prose, text};
 
 /// The field that names the thing.
 pub(super) const NAME: &str = "name";
+pub(super) const PASSWORD: &str = "password";
 /// With more choices than this, a field takes a list of names as text.
 const CHECKBOXES_MAX: usize = 40;
 const SPARE_ITEMS: usize = 3;
@@ -17,7 +18,7 @@ const SPARE_ITEMS: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
-    /// It is never sent back to the browser.
+    /// It is never sent back to the browser in clear text.
     Password,
     Json,
     Checkbox,
@@ -177,6 +178,13 @@ impl Input {
             input.must_retype = true;
         }
         input
+    }
+
+    /// Tells the person that the page carries the new password, so that this field may stay empty.
+    pub(super) fn keep_password(&mut self) {
+        self.hint = text("Leave empty to apply the password that you have typed.");
+        self.error = Inline::default();
+        self.must_retype = false;
     }
 
     /// Sets the choices. The present values are always among them, so that saving cannot lose one.

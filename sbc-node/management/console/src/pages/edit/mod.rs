@@ -36,13 +36,13 @@ use super::refusal::{explanation, http_status};
 use super::routing;
 use crate::ask::{Ask, rpc};
 use crate::role::Role;
-use crate::secret;
+use crate::secret::{self, SessionKey};
 use crate::show::inline::{Inline, link, prose};
 use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 use crate::visit::{Audience, Frame, Visit, Visitor, back_to};
-use field::{Control, Field, Input, Kind, NAME, Values};
+use field::{Control, Field, Input, Kind, NAME, PASSWORD, Values};
 use keys::Keys;
 use review::{Confirmation, Consent, Review};
 
@@ -152,6 +152,8 @@ struct Page {
     seen: String,
     note: Option<Note>,
     review: Option<Box<Review>>,
+    /// The new password, encrypted, while its plan waits for the confirmation.
+    sealed_password: Option<String>,
     inputs: Vec<Input>,
     /// The noun and the name, for the question before a removal.
     subject: String,
@@ -170,6 +172,7 @@ impl Page {
             list: S::LIST,
             note: None,
             review: None,
+            sealed_password: None,
             inputs: fields::<S>(&visit.ask).iter().map(|field| Input::new(field, values)).collect(),
             seen,
             subject,
@@ -202,6 +205,14 @@ impl Page {
             None => "Nothing was changed.".to_owned(),
         };
         self.note = Some(Note::new(Tone::Bad, what).advice(prose(&words::sentence(message))));
+    }
+
+    fn show_plan(&mut self, review: Box<Review>, password: &str, key: &SessionKey) {
+        self.review = Some(review);
+        if let Some(input) = self.inputs.iter_mut().find(|input| input.must_retype) {
+            input.keep_password();
+            self.sealed_password = Some(key.seal(password));
+        }
     }
 
     fn show_conflict(&mut self, stored: &Original) {
@@ -260,28 +271,42 @@ pub(crate) async fn show<S: Subject>(visit: Visitor, Query(query): Query<Values>
     }
 }
 
-pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>) -> Response {
-    let name = typed.get(NAME);
-    let is_removal = review::is_removal(&typed);
-    let refusal = match change::<S>(&visit.ask, &typed, is_removal).await {
-        Ok(notes) => {
-            let done = if is_removal { "removed" } else { "saved" };
-            // The list of routes stays whole, because their order matters.
-            let filter = if is_removal || S::LIST == routing::PATH { "" } else { name };
-            let text = words::sentence(&format!("{} {name} is {done}", S::NOUN));
-            let notes = notes.iter().map(|note| words::sentence(note));
-            let text = [text].into_iter().chain(notes).collect::<Vec<_>>().join(" ");
-            return back_to(&address::with_query(S::LIST, &[("filter", filter)]), Ok(text));
-        }
-        Err(refusal) => refusal,
+pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(mut typed): Form<Values>) -> Response {
+    let result = match review::restore_password(&mut typed, &visit.session_key) {
+        Ok(()) => change::<S>(&visit.ask, &typed).await,
+        Err(refusal) => Err(refusal),
     };
+    match result {
+        Ok(notes) => changed::<S>(&typed, &notes),
+        Err(refusal) => {
+            let (status, page) = unchanged::<S>(&visit, &typed, refusal);
+            respond(status, &page.with_choices(&visit.ask).await)
+        }
+    }
+}
+
+/// Leads back to the list, which reports the change.
+fn changed<S: Subject>(typed: &Values, notes: &[String]) -> Response {
+    let name = typed.get(NAME);
+    let is_removal = review::is_removal(typed);
+    let done = if is_removal { "removed" } else { "saved" };
+    // The list of routes stays whole, because their order matters.
+    let filter = if is_removal || S::LIST == routing::PATH { "" } else { name };
+    let text = words::sentence(&format!("{} {name} is {done}", S::NOUN));
+    let notes = notes.iter().map(|note| words::sentence(note));
+    let text = [text].into_iter().chain(notes).collect::<Vec<_>>().join(" ");
+    back_to(&address::with_query(S::LIST, &[("filter", filter)]), Ok(text))
+}
+
+/// The form as it was typed, with its plan or with the reason why it was not saved.
+fn unchanged<S: Subject>(visit: &Visit, typed: &Values, refusal: Refusal) -> (StatusCode, Page) {
     let seen = match &refusal {
         Refusal::Stale(stored) => stored.as_deref().map(Original::hash).unwrap_or_default(),
         Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => {
             typed.get("seen").to_owned()
         }
     };
-    let mut page = Page::new::<S>(&visit, &typed, seen);
+    let mut page = Page::new::<S>(visit, typed, seen);
     let status = match refusal {
         Refusal::Field(field, message) => {
             page.refuse(Some(field), &message);
@@ -293,23 +318,14 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             page.note = Some(Note::new(Tone::Bad, what).advice(prose(&why)));
             http_status(&status)
         }
-        // The node describes the configuration after the removal: "there is no trunk x".
-        Refusal::Node(status) if is_removal && status.code() == Code::InvalidArgument => {
-            let why = status.message();
-            page.refuse(
-                None,
-                &format!("it is still in use. Removing it would cause this error: {why}"),
-            );
-            http_status(&status)
-        }
         Refusal::Node(status) => {
             let message = status.message();
-            let field = field::blame(S::NOUN, fields::<S>(&visit.ask), &typed, message);
-            page.refuse(field.filter(|_| !is_removal), message);
+            let field = field::blame(S::NOUN, fields::<S>(&visit.ask), typed, message);
+            page.refuse(field.filter(|_| !review::is_removal(typed)), message);
             http_status(&status)
         }
         Refusal::Unconfirmed(review) => {
-            page.review = Some(review);
+            page.show_plan(review, typed.exact(PASSWORD), &visit.session_key);
             StatusCode::OK
         }
         Refusal::Stale(Some(stored)) => {
@@ -321,14 +337,11 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             StatusCode::CONFLICT
         }
     };
-    respond(status, &page.with_choices(&visit.ask).await)
+    (status, page)
 }
 
-async fn change<S: Subject>(
-    ask: &Ask,
-    typed: &Values,
-    is_removal: bool,
-) -> Result<Vec<String>, Refusal> {
+async fn change<S: Subject>(ask: &Ask, typed: &Values) -> Result<Vec<String>, Refusal> {
+    let is_removal = review::is_removal(typed);
     let (name, seen) = (typed.get(NAME), typed.get("seen"));
     if name.is_empty() {
         return Err(Refusal::Field(NAME, "this field must not be empty".to_owned()));

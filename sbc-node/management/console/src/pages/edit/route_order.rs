@@ -54,16 +54,22 @@ impl RouteList {
     }
 
     /// The latest position at which a new route gets its calls, so that it disturbs the fewest others.
+    /// It never takes calls from an emergency route, and never connects calls that are barred.
     pub(super) fn automatic_index(&self, new: &Keys) -> usize {
-        let must_follow = |old: &Keys| {
-            if new.contains_key("reject") {
-                !is_barring(old) && !is_emergency(old)
-            } else {
-                !is_barring(old) && self.is_more_general(old, new)
+        let rejects = has(new, "reject");
+        let mut index = None;
+        for (at, (_, old)) in self.routes.iter().enumerate() {
+            if !self.overlap(old, new) {
+                continue;
             }
-        };
-        let mut routes = self.routes.iter();
-        routes.position(|(_, old)| self.overlap(old, new) && must_follow(old)).unwrap_or(self.len())
+            if is_emergency(old) || (is_barring(old) && !rejects) {
+                // These keep their calls, even if an earlier route then shadows the new one.
+                index = None;
+            } else if !is_barring(old) && (rejects || self.is_more_general(old, new)) {
+                index.get_or_insert(at);
+            }
+        }
+        index.unwrap_or(self.len())
     }
 
     /// The routes before and after a position that may match the same calls as `route`.
@@ -167,7 +173,7 @@ mod tests {
 
     fn office() -> RouteList {
         let inside = json!(["pbx", "phones"]);
-        let routes = [
+        list_of(&[
             ("emergency", json!({ "source": inside, "ruri-regex": "^(112|911)$" })),
             ("to-phones", json!({ "source": inside, "for-users": true })),
             ("bar", json!({ "ruri": "+53", "reject": 403 })),
@@ -176,9 +182,12 @@ mod tests {
             ("numbers", json!({ "source": "carriers", "numbers": true })),
             ("in", json!({ "source": "carriers" })),
             ("rest", json!({ "reject": 404 })),
-        ];
-        let routes = routes.map(|(name, route)| (name.to_owned(), keys(&route)));
-        RouteList::new(routes.into(), [("alpha".to_owned(), "carriers".to_owned())].into())
+        ])
+    }
+
+    fn list_of(routes: &[(&str, Value)]) -> RouteList {
+        let routes = routes.iter().map(|(name, route)| ((*name).to_owned(), keys(route)));
+        RouteList::new(routes.collect(), [("alpha".to_owned(), "carriers".to_owned())].into())
     }
 
     fn keys(route: &Value) -> Keys {
@@ -203,6 +212,26 @@ mod tests {
         ] {
             let list = office();
             assert_eq!(list.name_at(list.automatic_index(&keys(&route))), next, "{route}");
+        }
+    }
+
+    #[test]
+    fn a_new_route_stays_behind_emergency_routes_and_barring_wherever_they_are() {
+        let list = list_of(&[
+            ("to-phones", json!({ "for-users": true })),
+            ("phones-out", json!({ "source": "phones", "ruri": "+" })),
+            ("bar", json!({ "source": "pbx", "ruri": "+53", "reject": 403 })),
+            ("emergency", json!({ "ruri-regex": "^(110|112)$" })),
+            ("out", json!({ "source": "pbx" })),
+        ]);
+        for (route, next) in [
+            (json!({ "hours": "20:00-06:00", "reject": 403 }), "out"),
+            (json!({ "ruri": "11", "reject": 403 }), "out"),
+            (json!({ "ruri": "+850", "reject": 403 }), "to-phones"),
+            (json!({ "source": ["phones", "pbx"], "ruri": "+5" }), "out"),
+            (json!({ "source": ["phones", "pbx"], "ruri": "+33" }), "phones-out"),
+        ] {
+            assert_eq!(list.name_at(list.automatic_index(&keys(&route))), Some(next), "{route}");
         }
     }
 

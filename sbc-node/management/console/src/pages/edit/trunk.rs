@@ -5,7 +5,7 @@ use tonic::Status;
 
 use super::choices::Choices;
 use super::entry::{self, EntryChange};
-use super::field::{Field, Kind, NAME, Values};
+use super::field::{Field, Kind, NAME, PASSWORD, Values};
 use super::keys::{Keys, MORE, keys_of, only_table};
 use super::notation::Notation;
 use super::{Original, Refusal, Subject};
@@ -14,7 +14,6 @@ use crate::pages::versions;
 
 const SECTION: &str = "trunk";
 const CREDENTIALS: &str = "credentials";
-const PASSWORD: &str = "password";
 /// The keys that take the place of a password.
 const PASSWORD_SUBSTITUTES: [&str; 2] = ["password-file", "ha1-md5"];
 /// The field that says where the trunk is stored. It is empty for a provisioned one.
