@@ -19,37 +19,48 @@ impl Operator {
         for (form, fields, list) in [
             ("number", &[("name", "+49 30 777*"), ("target", "acme")][..], "+4930777*"),
             ("blocked-caller", &[("name", "0049 666 1"), ("note", "spam")], "+496661"),
-            ("user", &[("name", "dora"), ("password", "only here"), ("alias", "77")], "77@"),
         ] {
             self.opens(&format!("/edit/{form}"), "Save");
             self.fills(fields);
             self.browser.follow("button", "Save");
             self.reads("#list", list);
         }
-        self.inspects("users-with-change");
-        self.opens("/edit/user?name=dora", "Change user dora");
-        self.inspects("edit-user");
         self.opens("/numbers", "1 number");
         self.inspects("numbers-listed");
         self.confirms_a_change_and_rolls_it_back(three);
     }
 
-    fn fills(&mut self, fields: &[(&str, &str)]) {
+    /// Types into a field, ticks the box with a value, or chooses it in the field's next free list.
+    pub(super) fn fills(&mut self, fields: &[(&str, &str)]) {
         for (name, value) in fields {
-            self.browser.click(&format!("#field-{name}"), "");
-            self.browser.write(value);
+            let choose = format!(
+                "{{ const lists = [...document.querySelectorAll('select[name={name}]')];
+                    const list = lists.find((list) => !list.value) ?? lists[0];
+                    list.value = {value:?};
+                    list.value === {value:?} }}"
+            );
+            let checkbox = format!("#field-{name} [value={value:?}]");
+            if let Some(is_chosen) = self.browser.eval(&choose).as_bool() {
+                assert!(is_chosen, "{name} does not offer {value}");
+            } else if self.browser.eval(&format!("!!document.querySelector({checkbox:?})")) == true
+            {
+                self.browser.click(&checkbox, "");
+            } else {
+                self.browser.click(&format!("#field-{name}"), "");
+                self.browser.write(value);
+            }
         }
     }
 
     fn adds_a_trunk_after_a_mistake(&mut self) {
         self.opens("/trunks", "Add a trunk");
         self.browser.follow("#trunks h2 a", "");
-        self.fills(&[("name", "acme"), ("interface", "acces"), ("peers", "10.1.0.77")]);
+        self.fills(&[("name", "acme"), ("storage", ""), ("peers", "10.1.0.77")]);
         self.browser.follow("button", "Save");
         self.sees("#refusal", "see the field “Interface”");
         self.inspects("edit-trunk-refused");
         self.browser.errors.retain(|error| !error.contains("status of 400"));
-        self.browser.eval("document.getElementById('field-interface').value += 's'");
+        self.fills(&[("interface", "access")]);
         self.browser.follow("button", "Save");
         self.sees("#outcome", "Trunk acme is saved.");
     }

@@ -22,7 +22,7 @@ use sbc_cluster::Versions;
 use sbc_config::portal::taken_sources;
 use sbc_config::route_check::Scope;
 use sbc_proto::admin::v1 as pb;
-use sbc_proto::words::{ProblemDocument, VerdictState};
+use sbc_proto::words::{LOSSES_REFUSAL, ProblemDocument, VerdictState};
 use sbc_rehearsal::replay::UNFINISHED;
 use sbc_runtime::Context;
 use sbc_runtime::names;
@@ -388,7 +388,7 @@ fn refusal_for(losses: &[String]) -> String {
     if losses == [UNFINISHED] {
         format!("{UNFINISHED}: repeat the command (--accept-losses goes on without the replay)")
     } else {
-        format!("calls would be lost (--accept-losses permits that): {}", losses.join("; "))
+        format!("{LOSSES_REFUSAL}{}", losses.join("; "))
     }
 }
 
