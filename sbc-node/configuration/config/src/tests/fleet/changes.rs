@@ -231,13 +231,13 @@ fn a_trunk_with_limits_moves_to_another_cell_and_back_without_a_lost_call() {
             }
         }
     }
-    let share = |lab: &Lab| {
+    let share = |lab: &mut Lab| {
         let table = lab.nodes[2].core.routing().table();
         let limits = table.trunk_by_name("carrier").unwrap().config.limits;
         (limits.max_calls, table.handover_end().is_some())
     };
-    assert_eq!(share(&lab), (Some(40), true));
+    assert_eq!(share(&mut lab), (Some(40), true));
     lab.now = lab.nodes[2].core.routing().table().handover_end().unwrap();
     reload(&mut lab, 2, &in_cell("a"));
-    assert_eq!(share(&lab), (Some(0), false));
+    assert_eq!(share(&mut lab), (Some(0), false));
 }
