@@ -15,6 +15,8 @@ use crate::Config;
 
 /// The number of trunks that stand for all with the same class, interface and `translate-in`.
 const ALIKE_MAX: usize = 4;
+/// The most carriers that must each reach a DID.
+pub(super) const CARRIERS_MAX: usize = 4;
 /// The most users, tenants, caller numbers or domains that are tried for one condition of a route.
 const VALUES_MAX: usize = 100;
 

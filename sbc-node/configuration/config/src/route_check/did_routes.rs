@@ -1,8 +1,8 @@
-//! Finds routes for a DID or a range of DIDs whose calls are all taken by wider routes above them.
+//! Finds routes for a DID or a range of DIDs whose calls are taken by wider routes above them.
 
 use sbc_core::routing::{RouteConfig, RouteDecision, RouteTarget};
 
-use super::callers::Caller;
+use super::callers::{CARRIERS_MAX, Caller};
 use super::findings::{Cause, Findings};
 use super::prober::{Call, Prober, Trace, targets_with};
 use super::shapes::{Shape, VARIANTS};
@@ -35,14 +35,22 @@ pub(super) fn check(prober: &Prober<'_>, findings: &mut Findings) {
         let mut callers = prober.gather(prober.callers.of_route(index, &route.matches));
         // An inbound route is of no use if only inside trunks reach it.
         let is_carrier = |caller: &Caller<'_>| prober.callers.is_external(caller.trunk);
-        if !carriers.contains(&**target) && callers.iter().any(is_carrier) {
+        let is_inbound = !carriers.contains(&**target) && callers.iter().any(is_carrier);
+        if is_inbound {
             callers.retain(is_carrier);
         }
         for shape in &shapes {
             if prober.must_stop() {
                 return;
             }
-            if let Some((caller, trace)) = shadowed_call(prober, index, shape, &callers) {
+            let mut lost = shadowed_call(prober, index, shape, &callers);
+            // The DID may belong to any one of the carriers.
+            if lost.is_none() && is_inbound && callers.len() > 1 {
+                let each = callers.chunks(1).take(CARRIERS_MAX);
+                let mut each = each.filter_map(|one| shadowed_call(prober, index, shape, one));
+                lost = each.find(|(_, trace)| prober.goes_inside(trace));
+            }
+            if let Some((caller, trace)) = lost {
                 report(prober, route, shape, caller, &trace, findings);
             }
         }

@@ -12,6 +12,8 @@ use super::shapes::Shape;
 const STEPS_MAX: usize = 4_000_000;
 /// A route for a prefix of at most this length, such as `+353`, is an outside line. Longer ones are for DIDs.
 const OUTSIDE_PREFIX_MAX: usize = 4;
+/// The most prefixes of routes that are tried to find a caller's carrier.
+const SHAPES_MAX: usize = 64;
 /// Two spellings of an ordinary number.
 const ORDINARY: [&str; 2] = ["+15550123456", "0015550123456"];
 
@@ -169,8 +171,15 @@ fn ends_inside(prober: &Prober<'_>, call: Call<'_>, trace: &Trace<'_>) -> bool {
         prober.trace(Call { number: &number, ..call }).winner().is_some_and(|(it, _)| it == route)
     };
     is_dead_end
-        && ORDINARY.into_iter().any(|number| leaves(Call { number, ..call }))
         && similar_number(prober, call.number).is_some_and(takes_similar)
+        && ordinary_numbers(prober).any(|number| leaves(Call { number: &number, ..call }))
+}
+
+/// Some public numbers, also for callers that may dial only their own country.
+fn ordinary_numbers(prober: &Prober<'_>) -> impl Iterator<Item = String> {
+    let conditions = prober.routes().filter_map(|(_, route)| route.matches.ruri.as_ref());
+    let of_routes = conditions.flat_map(Shape::all_of).take(SHAPES_MAX).map(|it| it.number(0));
+    ORDINARY.into_iter().map(str::to_owned).chain(of_routes.filter(|it| is_public_number(it)))
 }
 
 /// An ordinary number that differs from an emergency number in its last digit.

@@ -210,6 +210,14 @@ impl<'a> Prober<'a> {
         Trace { routed: numbers.ruri, matches }
     }
 
+    /// Whether a call is connected within the operator's own network.
+    pub(super) fn goes_inside(&self, trace: &Trace<'_>) -> bool {
+        trace.winner().is_some_and(|(_, decision)| {
+            matches!(decision, RouteDecision::Forwarded { .. })
+                && !self.callers.is_outbound(decision)
+        })
+    }
+
     /// The fate of calls that a route, or no route, has taken: the end of a sentence that begins with "calls".
     pub(super) fn describe(&self, winner: Option<&(usize, RouteDecision<'_>)>) -> String {
         let Some((index, decision)) = winner else { return "match no route".to_owned() };

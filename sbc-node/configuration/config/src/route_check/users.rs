@@ -10,7 +10,7 @@ use sbc_core::net::Mode;
 use sbc_core::registrar::{Users, is_public_number};
 use sbc_core::routing::{Field, RouteConfig, RouteDecision, RouteTarget, Trunk};
 
-use super::callers::{Caller, Identity};
+use super::callers::{CARRIERS_MAX, Caller, Identity};
 use super::findings::{Cause, Findings};
 use super::prober::{Call, Prober, Trace, as_sent, target_names, targets_with};
 use super::shapes::{Shape, numbers_in};
@@ -240,16 +240,25 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         misses.find(|miss| !self.is_intended(name, miss))
     }
 
-    /// A call to a DID that no carrier reaches, because the route to the phones comes too late.
+    /// A call from a carrier that misses a DID, because the route to the phones comes too late.
     fn miss_from_carriers(&self, name: &Name<'_>) -> Option<Miss<'a>> {
         if !is_public_number(name.name) {
             return None;
         }
         let carriers = self.callers.iter().filter(|it| self.prober.callers.is_external(it.trunk));
-        let misses: Option<Vec<_>> = carriers.map(|it| self.miss(it, name, self.users)).collect();
+        let mut misses = Vec::new();
+        let mut is_reached = false;
+        for carrier in carriers.take(CARRIERS_MAX) {
+            match self.miss(carrier, name, self.users) {
+                Some(miss) => misses.push(miss),
+                None => is_reached = true,
+            }
+        }
+        // One of several public trunks may be blocked, or be a customer whose calls all leave again.
+        misses.retain(|miss| !is_reached || self.prober.goes_inside(&miss.trace));
         let number = numbers_in(name.name).into_iter().next()?;
         let rings_phones = |decision: &RouteDecision<'_>| matches!(decision, RouteDecision::Forwarded { trunks, .. } if trunks.iter().any(|it| it.config.users));
-        misses?.into_iter().find(|miss| {
+        misses.into_iter().find(|miss| {
             let call = Call::new(&miss.caller, &number, self.prober.times[0]);
             let call = Call { domain: Some(name.domain), users: Some(self.users), ..call };
             let trace = self.prober.trace_until(call, |_, decision| rings_phones(decision));

@@ -196,3 +196,22 @@ fn a_route_for_extensions_must_not_keep_emergency_calls_inside() {
         ],
     );
 }
+
+#[test]
+fn a_did_that_only_one_of_two_carriers_reaches_is_found() {
+    let second = "[[trunk]]\nname = 'second'\ninterface = 'i'\npeers = '198.51.100.2'\n";
+    let rest = user("101", "aliases = '+4930555101'") + second;
+    let users = "for-users = true; target = 'phones'";
+    let did = "ruri = '+4930555200'; target = 'boss'";
+    let inbound = "source = 'second'; target = 'pbx'";
+    assert_warnings(
+        NORMALISED,
+        &rest,
+        &[
+            (&format!("{inbound} / {users}"), "from trunk \"second\" to alias +4930555101"),
+            (&format!("{users} / {inbound} / {did}"), "those from trunk \"second\" go to"),
+            (&format!("source = 'second'; reject = 403 / {users} / {did}"), ""),
+            (&format!("source = 'second'; target = 'carrier' / {users} / {did}"), ""),
+        ],
+    );
+}
