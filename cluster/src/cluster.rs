@@ -307,6 +307,7 @@ fn run(
                 format: config.format,
                 listen,
                 key: config.key.clone(),
+                seeds: config.origin.seeds().cloned(),
                 tables: Arc::clone(&tables),
                 mailbox: mailbox.clone(),
                 events: events.clone(),
@@ -324,7 +325,7 @@ fn run(
     };
     if let (Some(Discovery::Etcd(etcd)), Some(channel)) = (&config.register, &channel) {
         let channel = channel.clone();
-        let report = move |name: String, address: String| channel.discovered(&name, address);
+        let report = move |name: String, address: String| channel.discovered(&name, &address);
         runtime.spawn(etcd::follow(etcd.clone(), report));
     }
     runtime.spawn(recover::mark_lost_majority(config.dir.clone(), Events(events.subscribe())));

@@ -18,11 +18,21 @@ pub enum Impairment {
     CloudRefuses = 1,
     /// It cannot run any version of the cluster's configuration.
     Unconfigured = 2,
+    /// A configured gateway has not answered steadily, but is not lost. This is no reason for a drain.
+    /// It only keeps the node from replacing one whose gateway is lost, perhaps for the same cause.
+    GatewayInDoubt = 5,
+    /// A configured gateway does not answer on a device of its floating addresses.
+    GatewayLost = 6,
 }
 
 impl Impairment {
-    const ALL: [Impairment; 3] =
-        [Impairment::LinkLost, Impairment::CloudRefuses, Impairment::Unconfigured];
+    /// Those for which a node is drained.
+    const ALL: [Impairment; 4] = [
+        Impairment::LinkLost,
+        Impairment::CloudRefuses,
+        Impairment::Unconfigured,
+        Impairment::GatewayLost,
+    ];
 
     fn bit(self) -> u8 {
         1 << self as u8
@@ -33,6 +43,7 @@ impl Impairment {
             Impairment::LinkLost => "a link of its floating addresses is down",
             Impairment::CloudRefuses => "the cloud refuses it",
             Impairment::Unconfigured => "it has no configuration",
+            Impairment::GatewayInDoubt | Impairment::GatewayLost => "its gateway does not answer",
         }
     }
 }
@@ -109,7 +120,19 @@ impl Condition {
         Condition { impairments: Impairments(0), admission: Admission::Unreported };
 
     pub(crate) fn is_impaired(self) -> bool {
-        !self.impairments.is_empty()
+        self.impairments.0 & !Impairment::GatewayInDoubt.bit() != 0
+    }
+
+    /// Whether the node stops, or has an impairment that no failure of a shared gateway explains.
+    fn has_own_fault(self) -> bool {
+        let of_gateways = Impairment::GatewayInDoubt.bit() | Impairment::GatewayLost.bit();
+        self.admission == Admission::Stopping || self.impairments.0 & !of_gateways != 0
+    }
+
+    /// Whether a node in this condition may take the calls of a node in the `other` one. A gateway that
+    /// is dead for all nodes causes no move, and prevents none that has another reason.
+    pub(crate) fn can_replace(self, other: Condition) -> bool {
+        !self.has_own_fault() && (other.has_own_fault() || self.impairments.is_empty())
     }
 
     pub(crate) fn pack(self) -> u16 {

@@ -62,6 +62,15 @@ pub enum Origin {
     Bootstrap { begin: Option<usize>, seeds: Discovery },
 }
 
+impl Origin {
+    pub(crate) fn seeds(&self) -> Option<&Discovery> {
+        match self {
+            Origin::New | Origin::First => None,
+            Origin::Join { seeds, .. } | Origin::Bootstrap { seeds, .. } => Some(seeds),
+        }
+    }
+}
+
 /// The method of finding the members' addresses.
 #[derive(Clone, Debug)]
 pub enum Discovery {

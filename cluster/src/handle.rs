@@ -2,6 +2,7 @@
 //! commands of an operator. Cheap to clone and usable from any thread. Only `async` methods need a
 //! runtime.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -26,7 +27,7 @@ use crate::event::Event;
 use crate::mailbox::Mailbox;
 use crate::raft_node::{Committed, Counters, Input, LeaseCell, ProposeError, RaftNodeStatus};
 use crate::seal::{SealError, SealKeys};
-use crate::state::{Node, SEALED, Tables};
+use crate::state::{Node, NodeState, SEALED, Tables};
 use crate::time_of_day::Clock;
 use crate::types::{CommandResult, NodeId, Rejection};
 
@@ -317,6 +318,17 @@ impl Handle {
     /// is to carry the connection.
     pub fn service_channel(&self, to: NodeId) -> Result<tonic::transport::Channel, RelayError> {
         self.shared.channel.as_ref().ok_or(RelayError::NoPeer)?.service_channel(to)
+    }
+
+    /// The states of the members as operators see them. The tables have a new member as up shortly
+    /// before it gets its vote. Until then it protects no majority, and counts as joining.
+    pub fn member_states(&self) -> BTreeMap<NodeId, NodeState> {
+        let status = self.shared.published.status.load();
+        let state = |(id, node): (NodeId, &Node)| match node.state {
+            NodeState::Up if node.voter && !status.voters.contains(&id) => (id, NodeState::Joining),
+            state => (id, state),
+        };
+        self.read(|tables| tables.members().map(state).collect())
     }
 
     /// Whether this node was removed but the others still need its vote. It must not stop then, or

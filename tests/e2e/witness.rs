@@ -90,6 +90,15 @@ fn calls_outlive_the_loss_of_each_of_two_nodes_and_a_far_witness() {
     load.heard_again();
     let said = refusal_as_node(&three);
     assert!(said.contains("this member is a witness, but its file has witness = false"), "{said}");
+    // The holder stops in order while the witness is down, and the other node carries on alone.
+    let holder = three.holder();
+    three.nodes[holder - 1].take().expect("the holder runs").stop();
+    let last = three.survivor(holder);
+    load.heard_again();
+    let status = three.node(last).ctl("cluster status");
+    assert_eq!(status["nodes"][holder - 1]["role"], "learner");
+    assert_eq!(status["quorum"], true);
+    three.nodes[holder - 1] = Some(three.start(holder));
     three.restart(WITNESS);
     load.end(&three);
     assert_eq!(three.probe(WITNESS, "/readyz").get(..3), Some("200"));

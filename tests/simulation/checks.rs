@@ -194,6 +194,9 @@ impl World {
         if self.ailments.is_offline(holder) {
             return Err("the holder has no link");
         }
+        if self.is_misdirected(port.ip(), holder) {
+            return Err("the peers send to a former holder");
+        }
         let node = &self.nodes[holder];
         let process = node.process().filter(|process| !process.is_stalled);
         let shards = &process.ok_or("the holder does not run")?.shards;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sbc_cluster::{Command, NodeState};
+use sbc_cluster::{Command, NodeId, NodeState};
 
 use crate::clock::{ms, now};
 use crate::node::Duty;
@@ -61,7 +61,9 @@ impl Ailments {
 
     fn of(&self, node: usize) -> impl Iterator<Item = Fault> {
         let all = self.active.values();
-        let is_general = |fault: Fault| fault.strikes_all() || fault.is_at_switch();
+        let is_general = |fault: Fault| {
+            fault.strikes_all() || fault.is_at_switch() || fault == Fault::MissedAnnouncements
+        };
         all.filter(move |(fault, victim, _)| *victim == node || is_general(*fault)).map(|it| it.0)
     }
 
@@ -87,7 +89,25 @@ impl World {
         };
         let serves = |node: usize| !self.nodes[node].is_witness && !self.is_out_of_service(node);
         let sound = || self.members().filter(is_sound);
-        2 * sound().count() > self.members().count() && sound().any(serves)
+        let is_majority = match self.plan.witnesses.contains(&true) {
+            true => self.are_majority_of_voters(&sound().collect::<Vec<_>>()),
+            false => 2 * sound().count() > self.members().count(),
+        };
+        is_majority && sound().any(serves) && !self.awaits_announcement()
+    }
+
+    /// In a cluster with a witness, a member that stops may give up its vote and that of an absent one.
+    fn are_majority_of_voters(&self, sound: &[usize]) -> bool {
+        let ids: BTreeSet<NodeId> = sound.iter().filter_map(|node| self.nodes[*node].id).collect();
+        let mut views =
+            sound.iter().filter_map(|node| Some(self.running(*node)?.member().voters()));
+        (2 * sound.len() > self.members().count() || self.has_sole_voter())
+            && views.all(|voters| 2 * voters.intersection(&ids).count() > voters.len())
+    }
+
+    fn has_sole_voter(&self) -> bool {
+        let mut processes = self.members().filter_map(|node| self.running(node));
+        processes.any(|process| process.member().voters().len() == 1)
     }
 
     /// A broken link between two members costs the majority one of them, but never the leader.
@@ -115,6 +135,9 @@ impl World {
     pub(crate) fn watch_outage(&mut self) {
         if self.must_serve() {
             self.ailments.served.push(now());
+            if self.has_sole_voter() {
+                self.report.mark(Mark::SoleVoter);
+            }
         }
         if self.has_majority() {
             if self.ailments.majority_missed.is_none_or(|missed| now() >= missed + GRACE) {
@@ -166,6 +189,10 @@ impl World {
             Fault::Stall | Fault::Full => self.apply_ailments(node),
             Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Bridge | Fault::PortsBlocked => {}
             Fault::Unplug | Fault::SwitchOff => self.apply_carriers(),
+            Fault::MissedAnnouncements => {}
+            Fault::Readdress => self.readdress(node),
+            Fault::Swap => self.swap_addresses(node, next),
+            Fault::Renumber => self.renumber(),
             Fault::Terminate => self.operate(node, Process::terminate),
             Fault::Drain => self.operate(node, |process| {
                 submit(process, Command::drain(process.handle().id(), false));

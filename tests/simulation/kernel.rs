@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use sbc_edge::floating::{Lifetime, Mac, Placed};
+use sbc_edge::floating::{Gateway, Lifetime, Mac, Placed};
 use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices, Link};
 
 use crate::clock::{ms, now};
@@ -23,6 +23,7 @@ pub(crate) struct Kernel(Arc<Mutex<Addresses>>);
 struct Addresses {
     terms: BTreeMap<IpAddr, Term>,
     added: Vec<IpAddr>,
+    announced: Vec<IpAddr>,
     /// Whether the devices towards the phones have lost their carrier.
     lacks_carrier: bool,
 }
@@ -81,6 +82,11 @@ impl Kernel {
     pub(crate) fn take_added(&self) -> Vec<IpAddr> {
         std::mem::take(&mut self.addresses().added)
     }
+
+    /// The addresses that were announced since the last call.
+    pub(crate) fn take_announced(&self) -> Vec<IpAddr> {
+        std::mem::take(&mut self.addresses().announced)
+    }
 }
 
 /// The devices as one process uses them.
@@ -115,6 +121,7 @@ impl Devices for Netlink {
             DeviceOrder::Take(placed) => {
                 self.held.push(placed.address);
                 addresses.put(placed.address, term);
+                addresses.announced.push(placed.address);
             }
             DeviceOrder::Refresh => {
                 for held in &self.held {
@@ -128,7 +135,8 @@ impl Devices for Netlink {
                 self.held.retain(|held| *held != placed.address);
                 addresses.terms.remove(&placed.address);
             }
-            DeviceOrder::Announce => {}
+            DeviceOrder::Announce if self.bug == Some(Bug::AnnouncesOnce) => {}
+            DeviceOrder::Announce => addresses.announced.extend(&self.held),
         }
         report
     }
@@ -150,4 +158,8 @@ impl Devices for Netlink {
     }
 
     fn end_claims(&mut self, _: IpAddr) {}
+
+    fn ask_gateway(&mut self, _: &Gateway) -> bool {
+        !self.kernel.addresses().lacks_carrier
+    }
 }

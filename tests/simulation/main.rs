@@ -21,8 +21,10 @@
 //! explains. `changes` changes the configuration meanwhile, and has the checks of its versions. `queue` has
 //! the callers and agents of call queues, and their checks. `membership` is the operator who replaces members,
 //! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `prepaid` is a charging server,
-//! with the checks of its sums. `texts` is a simulation of its own, of SMS.
+//! with the checks of its sums. `addresses` changes the members' addresses, and has the peers' ARP cache.
+//! `texts` is a simulation of its own, of SMS.
 
+mod addresses;
 mod call;
 mod cdr_files;
 mod changes;
@@ -63,7 +65,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, CARRIER_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
+use plan::{ADDRESS_SEEDS, Bug, CARRIER_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
@@ -74,6 +76,7 @@ const USUAL_QUEUE_SEEDS: u64 = 16;
 const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
 const USUAL_CARRIER_SEEDS: u64 = 24;
+const USUAL_ADDRESS_SEEDS: u64 = 32;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -211,6 +214,18 @@ fn calls_survive_faults_of_links_and_no_node_stays_drained() {
     }
 }
 
+#[test]
+fn calls_survive_changed_addresses_and_long_arp_caches() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_ADDRESS_SEEDS);
+    let marks = play_without_violations(ADDRESS_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_ADDRESS_SEEDS {
+        assert_reached(&marks, &Mark::OF_ADDRESSES);
+    }
+}
+
 fn assert_reached(marks: &BTreeMap<Mark, u64>, wanted: &[Mark]) {
     let missed: Vec<_> = wanted.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(missed.is_empty(), "no run has reached {missed:?}");
@@ -268,6 +283,7 @@ fn the_checks_find_planted_bugs() {
         (Bug::BlockedPorts, QUEUE_SEEDS, vec![Kind::CallerLost]),
         (Bug::QueueOfEachNode, QUEUE_SEEDS, vec![Kind::Overtaken, Kind::ConnectedTwice]),
         (Bug::IdleTier, CENTRE_SEEDS, vec![Kind::AgentIdles]),
+        (Bug::AnnouncesOnce, ADDRESS_SEEDS, vec![Kind::Silence]),
     ] {
         let seeds = first..first + 200;
         let mut violations = seeds.flat_map(|seed| play(seed, Some(bug)).report.violations);

@@ -33,6 +33,8 @@ pub(crate) struct Node {
     pub(crate) is_witness: bool,
     /// Its id as a member; `None` while it has no data.
     pub(crate) id: Option<NodeId>,
+    /// Its address on the cluster's network.
+    pub(crate) address: String,
     pub(crate) kernel: Kernel,
     /// The error of its wall clock has two parts, because only the year is ever corrected.
     pub(crate) time_error_ms: i64,
@@ -76,6 +78,7 @@ pub(crate) fn cluster(plan: &Plan, directory: &Path) -> Vec<Node> {
             duty: if volume.is_some() { Duty::Member } else { Duty::Spare },
             is_witness,
             id: volume.as_ref().map(Volume::id),
+            address: volume.as_ref().map(|it| it.address().to_owned()).unwrap_or_default(),
             kernel,
             time_error_ms: plan.wall_errors_ms[index],
             year_error_ms: 0,
@@ -265,7 +268,14 @@ impl Node {
     /// A member has admitted the node.
     pub(crate) fn admit(&mut self, volume: Volume) {
         self.id = Some(volume.id());
+        self.address = volume.address().to_owned();
         self.volume = Some(volume);
+    }
+
+    /// Gives a member that does not run another address and other seeds.
+    pub(crate) fn readdress(&mut self, address: String, seeds: Vec<String>) {
+        self.address.clone_from(&address);
+        self.volume.as_mut().expect("it has data, and no process runs").readdress(address, seeds);
     }
 
     pub(crate) fn file_id(&self) -> FileId {

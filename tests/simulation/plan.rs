@@ -28,6 +28,9 @@ const BRIEF_MAX: Duration = ms(2_000);
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
 /// The seeds from this one on have floating addresses, and devices that lose their carrier.
 pub(crate) const CARRIER_SEEDS: u64 = 4_000_000_000;
+/// The seeds from this one on have floating addresses, and peers with long ARP caches. They begin with
+/// changed addresses of members, missed announcements, or a stop while the witness is down.
+pub(crate) const ADDRESS_SEEDS: u64 = 6_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -54,6 +57,14 @@ pub(crate) enum Fault {
     /// No port of any machine forwards, neither to the phones nor to the other nodes. This outlasts a
     /// [`SwitchOff`] if one switch serves all links, and its spanning tree is slow.
     PortsBlocked,
+    /// The peers receive no gratuitous ARP.
+    MissedAnnouncements,
+    /// The machine loses its power, and returns with a new address on the cluster's network.
+    Readdress,
+    /// The machine and the next one lose their power, and swap their addresses. The next one boots at once.
+    Swap,
+    /// All machines lose their power, and return with new addresses.
+    Renumber,
     /// SIGTERM. The cure starts the node again.
     Terminate,
     Drain,
@@ -111,12 +122,20 @@ impl Fault {
         self.strikes_all()
             || matches!(
                 self,
-                Kill | Terminate | Full | Damage | Wipe | Absence | Remove | WrongYear
+                Kill | Terminate
+                    | Full
+                    | Damage
+                    | Wipe
+                    | Absence
+                    | Remove
+                    | WrongYear
+                    | Readdress
+                    | Swap
             )
     }
 
     pub(crate) fn strikes_all(self) -> bool {
-        matches!(self, Blackout | LongBlackout)
+        matches!(self, Blackout | LongBlackout | Renumber)
     }
 
     pub(crate) fn is_at_switch(self) -> bool {
@@ -130,8 +149,8 @@ impl Fault {
         // Two lost disks may be a lost majority, and an operator changes one member at a time.
         let has_one_change = count(&[Damage, Wipe, Join, Absence, Remove]) <= 1;
         // If a majority has restarted, only wall clocks tell how long it was down, and one of them must be right.
-        let has_restarted =
-            all().filter(|fault| fault.keeps_down()).count() > 1 || all().any(Fault::strikes_all);
+        let has_restarted = all().filter(|fault| fault.keeps_down()).count() > 1
+            || all().any(|fault| fault.strikes_all() || fault == Swap);
         let steps = count(&[Step, StepAll, WrongYear]);
         has_one_change && steps <= 1 && !(has_restarted && count(&[StepAll]) > 0)
     }
@@ -197,6 +216,8 @@ pub(crate) enum Bug {
     QueueOfEachNode,
     /// The second tier of a queue gets no caller.
     IdleTier,
+    /// An address is announced only when it is taken.
+    AnnouncesOnce,
 }
 
 pub(crate) struct Plan {
@@ -216,6 +237,8 @@ pub(crate) struct Plan {
     pub(crate) calls: usize,
     /// Whether half of the callers use TCP.
     pub(crate) has_connections: bool,
+    /// Whether the peers send to the last machine that has announced an address, and never ask again.
+    pub(crate) has_long_arp_caches: bool,
     pub(crate) registrants: usize,
     /// The agents of the queues that answer calls; 0 for no queue.
     pub(crate) agents: usize,
@@ -309,6 +332,28 @@ impl Script<'_> {
         }
     }
 
+    /// Adds the first fault of the seeds from [`ADDRESS_SEEDS`] on.
+    fn add_fault_of_addresses(&mut self) {
+        let (begins, lasts) = (self.next, self.dice.ms(100..5_000));
+        let victim = self.dice.pick(&[Victim::Holder, Victim::Leader]);
+        if self.has_witness && self.dice.percent(50) {
+            let stop_lasts = self.dice.ms(4_000..6_000);
+            self.add(Kill, Victim::Witness, ms(4_000) + lasts);
+            self.add(Terminate, victim, stop_lasts);
+            return;
+        }
+        let fault = self.dice.pick(&[Readdress, Swap, Renumber, MissedAnnouncements]);
+        if fault == MissedAnnouncements {
+            // It outlasts the quick repetitions of an announcement.
+            self.add(fault, victim, ms(6_000));
+            self.next = begins + ms(10);
+            let takeover = self.dice.pick(&[Kill, Move, Terminate]);
+            self.add(takeover, Victim::Holder, lasts);
+        } else {
+            self.add(fault, victim, lasts);
+        }
+    }
+
     /// Its episode outlasts every transaction of the phones.
     fn add_outage(&mut self) -> Outage {
         self.add(LongBlackout, Victim::Leader, TIMEOUT + ms(3_000));
@@ -352,10 +397,10 @@ impl Plan {
             CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
         };
         let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
-        let loses_carrier = seed >= CARRIER_SEEDS;
+        let has_network_fault = seed >= CARRIER_SEEDS;
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
-            12..24 if !loses_carrier => Failover::Reinvite,
+            12..24 if !has_network_fault => Failover::Reinvite,
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
@@ -369,13 +414,15 @@ impl Plan {
         let (next, count) = (first_after + dice.ms(700..1_700), dice.pick(counts));
         let mut script = Script { dice, has_witness, episodes: Vec::new(), next };
         // Callers know only the addresses of the founders, unless those float.
-        let rotates = floats && !is_brief && !loses_carrier && script.dice.percent(10);
+        let rotates = floats && !is_brief && !has_network_fault && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
-        let wants_outage = agents == 0 && !loses_carrier && script.dice.percent(10);
-        if loses_carrier {
+        let wants_outage = agents == 0 && !has_network_fault && script.dice.percent(10);
+        if seed >= ADDRESS_SEEDS {
+            script.add_fault_of_addresses();
+        } else if has_network_fault {
             script.add_loss_of_carrier();
         }
-        let others = if loses_carrier { script.episodes.len() } else { 0 };
+        let others = if has_network_fault { script.episodes.len() } else { 0 };
         script.add_faults(others + count - usize::from(wants_outage));
         let outage =
             (wants_outage && LongBlackout.fits(&script.episodes)).then(|| script.add_outage());
@@ -411,7 +458,8 @@ impl Plan {
             loss_percent: if floats { dice.pick(&[0, 0, 3]) } else { 0 },
             calls,
             // The simulated TCP cannot lose the segments of a machine without a link.
-            has_connections: floats && !loses_carrier && dice.percent(20),
+            has_connections: floats && !has_network_fault && dice.percent(20),
+            has_long_arp_caches: seed >= ADDRESS_SEEDS,
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
             cast: Cast::default(),

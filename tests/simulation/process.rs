@@ -376,7 +376,11 @@ impl Process {
     pub(crate) fn terminate(&mut self) {
         let replication = Arc::clone(&self.replication);
         replication.set_admission(Admission::Stopping);
-        let moving = self.runtime.spawn(async move { replication.move_away(MOVE_WITHIN).await });
+        let moving = self.runtime.spawn(async move {
+            let moved = replication.move_away(MOVE_WITHIN).await;
+            replication.give_up_vote().await;
+            moved
+        });
         self.moving_away = Some(moving);
     }
 

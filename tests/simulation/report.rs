@@ -96,6 +96,13 @@ pub(crate) enum Mark {
     NoMajority,
     /// The leader has drained a node because of its condition.
     AutomaticDrain,
+    NewAddress,
+    SwappedAddresses,
+    AllAddressesNew,
+    /// The peers learn of a takeover after they have missed announcements.
+    LateAnnouncement,
+    /// A node is the only voter, because a member has stopped while another one was down.
+    SoleVoter,
     ConnectionLost,
     Join,
     JoinWhileDown,
@@ -161,6 +168,13 @@ pub(crate) enum Mark {
 impl Mark {
     pub(crate) const OF_CARRIERS: [Mark; 3] =
         [Mark::AutomaticDrain, Mark::AudioAfterTakeover, Mark::NoMajority];
+    pub(crate) const OF_ADDRESSES: [Mark; 5] = [
+        Mark::NewAddress,
+        Mark::SwappedAddresses,
+        Mark::AllAddressesNew,
+        Mark::LateAnnouncement,
+        Mark::SoleVoter,
+    ];
     pub(crate) const OF_PREPAID: [Mark; 3] =
         [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
     pub(crate) const OF_QUEUES: [Mark; 3] =

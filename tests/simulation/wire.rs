@@ -100,7 +100,8 @@ impl World {
     }
 
     pub(crate) fn reach_sbc(&mut self, frame: Frame) {
-        let holder = self.holder_of(frame.to.ip());
+        let address = frame.to.ip();
+        let holder = self.holder_of(address).filter(|node| !self.is_misdirected(address, *node));
         if let Some(node) = holder.filter(|node| !self.ailments.is_offline(*node)) {
             sockets::with(|sockets| sockets.deliver(node, frame));
             self.send_frames(node);

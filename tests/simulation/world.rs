@@ -7,6 +7,7 @@ use std::time::Duration;
 use sbc_cluster::NodeId;
 use sbc_cluster::simulated::Packet;
 
+use crate::addresses::ArpCache;
 use crate::call::Call;
 use crate::changes::Changes;
 use crate::clock::{self, Dice, ms, now};
@@ -80,6 +81,7 @@ pub(crate) struct World {
     pub(crate) centre: Centre,
     pub(crate) connections: Connections,
     pub(crate) ailments: Ailments,
+    pub(crate) arp_cache: ArpCache,
     pub(crate) membership: Membership,
     pub(crate) darkness: Option<Darkness>,
     /// The time since which a witness leads, not counting the time that a takeover may take.
@@ -119,6 +121,7 @@ impl World {
             clock_origin: None,
             first_sent: BTreeMap::new(),
             ailments: Ailments::default(),
+            arp_cache: ArpCache::default(),
             membership: Membership::default(),
             darkness: None,
             witness_leads_since: None,
@@ -327,6 +330,7 @@ impl World {
         for (to, packet) in turn.packets {
             if let Some(other) =
                 self.node_with(to).filter(|other| !self.ailments.is_cut(node, *other))
+                && packet.reaches(&self.nodes[other].address)
             {
                 let is_far = self.nodes[node].is_witness || self.nodes[other].is_witness;
                 let latency = if is_far { self.plan.witness_latency } else { Duration::ZERO };
@@ -336,6 +340,7 @@ impl World {
                 self.schedule(at, Event::Packet { from, to, packet });
             }
         }
+        self.deliver_announcements(node);
         self.send_frames(node);
         self.check_holders(node);
     }

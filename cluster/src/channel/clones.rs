@@ -15,16 +15,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use sbc_proto::cluster::v1 as pb;
-use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::{Local, peer};
 use crate::types::NodeId;
 
-/// The time that the original may take to answer. A member that lost its machine and returns at
-/// another address waits this long.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before a process that did not answer is called again.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// The time for which the stream of a second process waits for a decision.
@@ -130,10 +126,5 @@ pub(super) async fn find_original(
 
 /// The number of the process at an address, if it answers with the certificate of `node`.
 async fn process_at(node: NodeId, address: &str, config: Arc<ClientConfig>) -> Option<u64> {
-    let ask = async {
-        let channel = peer::connect(node, address.to_owned(), config).await.ok()?;
-        let reply = MembershipClient::new(channel).ask(pb::AskRequest::default()).await.ok()?;
-        Some(reply.get_ref().process)
-    };
-    timeout(ANSWER_WITHIN, ask).await.ok().flatten()
+    peer::ask(node, address, config).await.map(|reply| reply.process)
 }

@@ -3,6 +3,7 @@
 //! Snapshots have streams of their own. Only messages of authenticated members reach the core.
 //!
 //! - `peer.rs`: the sending side
+//! - `address_book.rs`, `search.rs`: the addresses of peers, and the search for one that has moved
 //! - `server.rs`: the receiving side, and the answers to nodes that join
 //! - `services.rs`: connections for services of the edge
 //! - `acks.rs`: the timing of acknowledgements
@@ -25,6 +26,7 @@
 //! - `validity.rs`, `renewal.rs`: the times by which certificates are judged; their renewal
 
 mod acks;
+pub(crate) mod address_book;
 mod auth;
 mod ballot;
 pub(crate) mod bootstrap;
@@ -43,6 +45,7 @@ pub(crate) mod pki;
 pub(crate) mod rejoin;
 pub(crate) mod removal;
 mod renewal;
+mod search;
 mod server;
 mod services;
 mod snapshot;
@@ -52,12 +55,13 @@ mod tls;
 pub(crate) mod validity;
 mod voter;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use address_book::AddressBook;
 use auth::CurrentCertificates;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -67,6 +71,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{broadcast, mpsc};
 
 use crate::clock;
+use crate::config::Discovery;
 use crate::error::{CertificateFault, StartError};
 use crate::event::Event;
 use crate::join_key::JoinKey;
@@ -137,6 +142,8 @@ pub(crate) struct Setup {
     pub(crate) format: u32,
     pub(crate) listen: std::net::SocketAddr,
     pub(crate) key: Option<JoinKey>,
+    /// Further addresses at which to look for a peer that does not answer.
+    pub(crate) seeds: Option<Discovery>,
     pub(crate) tables: Arc<RwLock<Tables>>,
     pub(crate) mailbox: Mailbox,
     pub(crate) events: broadcast::Sender<Event>,
@@ -174,8 +181,10 @@ struct Local {
     peers: Mutex<HashMap<NodeId, Peer>>,
     /// Connections for services, until the edge takes the queue.
     service_connections: Mutex<Option<mpsc::Receiver<Connection>>>,
-    /// The addresses in the nodes table as of the last [`Channel::set_peers`].
-    rows: Mutex<BTreeMap<NodeId, String>>,
+    /// If both are needed, `peers` is locked first.
+    book: Mutex<AddressBook>,
+    /// Notified when a connection to a peer has failed, which starts the search for that peer.
+    connection_failed: Arc<tokio::sync::Notify>,
 }
 
 /// The channel's handle.
@@ -238,6 +247,7 @@ impl Channel {
             name: setup.name,
             process: u64::from_be_bytes(clock::entropy()),
             processes: Processes::default(),
+            book: Mutex::new(AddressBook::new(setup.id, setup.address.clone())),
             address: setup.address,
             software: setup.software,
             format: setup.format,
@@ -255,13 +265,15 @@ impl Channel {
             streams: setup.streams.clone(),
             peers: Mutex::default(),
             service_connections: Mutex::new(Some(service_connections)),
-            rows: Mutex::default(),
+            connection_failed: Arc::default(),
         });
         let closed = Arc::new(tokio::sync::Notify::new());
         let serve =
             server::serve(Arc::clone(&local), listener, server, services, Arc::clone(&closed));
         setup.streams.spawn(serve);
         setup.runtime.spawn(upkeep(Arc::clone(&local)));
+        let failed = Arc::clone(&local.connection_failed);
+        setup.runtime.spawn(search::run(Arc::downgrade(&local), failed, setup.seeds));
         Ok(Channel { local, closed })
     }
 
@@ -316,11 +328,6 @@ impl Channel {
             return;
         }
         self.local.admission.follow(tables, leaving);
-        let wanted: BTreeMap<NodeId, String> = tables
-            .members()
-            .filter(|(id, _)| *id != self.local.id)
-            .map(|(id, node)| (id, node.address.clone()))
-            .collect();
         let removed = {
             let peers = self.local.peers.lock();
             peers.keys().any(|id| self.local.admission.is_removed(*id, tables))
@@ -328,14 +335,9 @@ impl Channel {
         if removed {
             self.local.runtime.spawn(drop_removed_peers(Arc::clone(&self.local)));
         }
-        let mut rows = self.local.rows.lock();
-        let before = std::mem::replace(&mut *rows, wanted.clone());
-        drop(rows);
-        for (id, address) in wanted {
-            // An unchanged row must not overwrite a newer address: see `discovered`.
-            if before.get(&id) != Some(&address) {
-                self.local.learn(id, address);
-            }
+        let changed = self.local.book.lock().changed_rows(tables);
+        for (id, address) in changed {
+            self.local.learn(id, &address);
         }
     }
 
@@ -343,21 +345,18 @@ impl Channel {
     /// has been replicated to this node.
     pub(crate) fn add_peers(&self, seeds: &join::Seeds) {
         for (id, address) in seeds {
-            self.local.learn(*id, address.clone());
+            self.local.learn(*id, address);
         }
     }
 
-    /// Notes an address that discovery reports for a member. It is used until the member itself
-    /// reports another one. A member that answers keeps its address, because a machine that it has
-    /// replaced may register under the same name.
-    pub(crate) fn discovered(&self, name: &str, address: String) {
+    /// Notes an address that discovery reports for a member. It may be that of a machine which the
+    /// member has replaced under the same name.
+    pub(crate) fn discovered(&self, name: &str, address: &str) {
         let node = {
             let tables = self.local.tables.read();
             tables.members().find(|(_, row)| row.name == name).map(|(id, _)| id)
         };
-        if let Some(node) = node
-            && self.with_peer(node, Peer::is_connected) != Some(true)
-        {
+        if let Some(node) = node {
             self.local.learn(node, address);
         }
     }
@@ -413,24 +412,23 @@ impl Local {
         }
     }
 
-    /// Notes a peer's address, from the nodes table or from the peer itself.
-    fn learn(self: &Arc<Self>, node: NodeId, address: String) {
-        if node == self.id || address.is_empty() {
-            return;
-        }
+    /// Notes an address for a peer. Returns true if the peer is called there from now on; one that is
+    /// connected keeps its address.
+    fn learn(self: &Arc<Self>, node: NodeId, address: &str) -> bool {
         let mut peers = self.peers.lock();
+        let is_connected = peers.get(&node).is_some_and(Peer::is_connected);
+        if !self.book.lock().offer(node, address, is_connected) {
+            return false;
+        }
         match peers.get(&node) {
             Some(peer) => {
-                peer.address.send_if_modified(|known| {
-                    let changed = *known != address;
-                    *known = address;
-                    changed
-                });
+                peer.address.send_replace(address.to_owned());
             }
             None => {
-                peers.insert(node, Peer::start(node, address, self));
+                peers.insert(node, Peer::start(node, address.to_owned(), self));
             }
         }
+        true
     }
 
     /// Notes that a peer has opened its stream to this node, so that it can be reached.
@@ -482,6 +480,7 @@ async fn drop_removed_peers(local: Arc<Local>) {
     let tables = local.tables.read();
     let mut peers = local.peers.lock();
     peers.retain(|id, _| !local.admission.is_removed(*id, &tables));
+    local.book.lock().retain(|id| peers.contains_key(&id));
 }
 
 async fn upkeep(local: Arc<Local>) {

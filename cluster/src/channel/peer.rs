@@ -14,6 +14,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use sbc_base::backoff::Backoff;
 use sbc_proto::cluster::v1 as pb;
+use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use sbc_proto::cluster::v1::peer_frame::Body;
 use sbc_proto::cluster::v1::replication_client::ReplicationClient;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -33,6 +34,9 @@ use crate::types::NodeId;
 const QUEUE_MAX: usize = 8_192;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+/// The time that a process may take to answer [`ask`]. A member that lost its machine and returns at
+/// another address waits this long for the former one (`clones.rs`).
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(super) enum Item {
@@ -163,6 +167,20 @@ pub(super) async fn connect(
     dial(Connector { address, name, config }).await
 }
 
+/// The reply of the process at an address, if it answers with the certificate of `node`.
+pub(super) async fn ask(
+    node: NodeId,
+    address: &str,
+    config: Arc<ClientConfig>,
+) -> Option<pb::AskReply> {
+    let ask = async {
+        let channel = connect(node, address.to_owned(), config).await.ok()?;
+        let reply = MembershipClient::new(channel).ask(pb::AskRequest::default()).await.ok()?;
+        Some(reply.into_inner())
+    };
+    timeout(ANSWER_WITHIN, ask).await.ok().flatten()
+}
+
 pub(super) async fn dial(connector: Connector) -> Result<Http2, String> {
     let endpoint = Endpoint::from_static("http://peer.sbc-cluster")
         .http2_keep_alive_interval(Duration::from_secs(1))
@@ -238,6 +256,7 @@ impl Task {
                 backoff = RECONNECT.first;
             }
             self.local.mailbox.try_input(Input::Unreachable(self.node));
+            self.local.connection_failed.notify_one();
             // Messages that waited for this connection are out of date when the next one is open.
             loop {
                 match self.items.try_recv() {

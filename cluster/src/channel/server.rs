@@ -175,7 +175,7 @@ impl Service {
         }
         let keys = self.local.seal_keys.learn(hello.keys);
         keys.map_err(|BadKeys| Status::invalid_argument("bad keys"))?;
-        self.local.learn(from, hello.address);
+        self.local.learn(from, &hello.address);
         self.local.peer_connected(from, hello.takes_death_notices);
         Ok(process)
     }
@@ -396,7 +396,9 @@ impl Membership for Service {
         }
         let process = self.local.process;
         let name = self.local.name.clone();
-        Ok(Response::new(pb::AskReply { name, process, ..pb::AskReply::default() }))
+        let is_member = self.member(&request).is_ok();
+        let peer_addresses = if is_member { self.local.working_addresses() } else { Vec::new() };
+        Ok(Response::new(pb::AskReply { name, process, peer_addresses, ..pb::AskReply::default() }))
     }
 
     async fn died(

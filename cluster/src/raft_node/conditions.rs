@@ -69,6 +69,12 @@ impl RaftNode {
         }
     }
 
+    /// As a leader: the condition of a member that has asked for a lease lately.
+    pub(super) fn recent_condition(&self, node: NodeId) -> Option<Condition> {
+        let report = self.reports.latest.get(&node)?;
+        (self.now <= report.arrived_at + self.config.lease).then_some(report.condition)
+    }
+
     /// As a leader: begins or ends the drain of one node.
     pub(super) fn review_conditions(&mut self) {
         let horizon = self.now.saturating_sub(self.config.lease);

@@ -71,6 +71,11 @@ impl Leadership {
         self.check_at
     }
 
+    /// A change of the membership is applied, so the next one need not wait.
+    pub(super) fn note_members(&mut self) {
+        self.change_at = Time::ZERO;
+    }
+
     /// Schedules the leader's duties before the next tick.
     pub(super) fn check_now(&mut self, now: Time) {
         self.check_at = Some(now);
@@ -155,6 +160,11 @@ impl RaftNode {
     pub(super) fn leads_without_lease(&self) -> bool {
         let since = self.lease.until().max(self.leadership.elected);
         self.is_leader() && self.now.saturating_sub(since) > LAPSED
+    }
+
+    /// Whether this node was elected so lately that a living member may not have reported to it yet.
+    pub(super) fn is_new_leader(&self) -> bool {
+        self.now < self.leadership.elected + self.config.lease
     }
 
     pub(super) fn lead(&mut self) {
@@ -317,7 +327,10 @@ impl RaftNode {
         if joint || self.raft.raft.has_pending_conf() || self.now < self.leadership.change_at {
             return;
         }
-        let changes = self.member_changes();
+        let mut changes = self.member_changes();
+        if changes.is_empty() {
+            changes.extend(self.next_vote_change());
+        }
         if changes.is_empty() {
             return;
         }
@@ -340,7 +353,7 @@ impl RaftNode {
             let is_learner = self.conf.learners.contains(&id.0);
             if !is_voter && !is_learner {
                 changes.push(single(ConfChangeType::AddLearnerNode, id));
-            } else if is_learner && node.voter && !node.is_expected() && self.caught_up(id) {
+            } else if is_learner && node.voter && !node.is_expected() && self.may_become_voter(id) {
                 changes.push(single(ConfChangeType::AddNode, id));
             }
         }

@@ -20,6 +20,7 @@
 //! - `leadership.rs`: the duties of a leader
 //! - `conditions.rs`: the nodes' reports of their condition, and the drains that follow from them
 //! - `witness.rs`: a witness leads only while no node can
+//! - `votes.rs`: a member that stops gives up its vote, if the others would lose the majority
 //! - `time.rs`: the cluster's clock, and the wall clocks of the members
 //! - `missed_time.rs`: rows expire in time although the clock has missed a part of an outage
 //! - `log.rs`: the log as raft-rs reads it
@@ -49,6 +50,7 @@ mod session;
 pub(crate) mod tests;
 mod time;
 mod urgent;
+mod votes;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -319,6 +319,7 @@ impl RaftNode {
         if let Ok(Ok(conf)) = change {
             self.conf = conf;
             self.conf_changed = true;
+            self.leadership.note_members();
             self.event(Event::MembersChanged);
             self.step_down_if_removed();
         }

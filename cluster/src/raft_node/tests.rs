@@ -1,6 +1,7 @@
 //! Rare cases that the simulation finds once in thousands of seeds, built by hand.
 
 mod conditions;
+mod votes;
 
 use prost::Message as _;
 use protobuf::Message as _;

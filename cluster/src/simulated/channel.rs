@@ -1,6 +1,6 @@
-//! The channel of a simulated member. Its decisions are the shipped ones, of `channel/removal.rs` and
-//! `channel/validity.rs`. Connections are stand-ins: a handshake takes no time, and a certificate is only
-//! its validity.
+//! The channel of a simulated member. Its decisions are the shipped ones, of `channel/removal.rs`,
+//! `channel/validity.rs` and `channel/address_book.rs`. Connections are stand-ins: a handshake takes no time,
+//! a certificate is only its validity, and keepalives carry the hints of the search for a missing peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,9 +10,11 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rustls::{AlertDescription, CertificateError, Error};
 use rustls_pki_types::UnixTime;
+use sbc_proto::cluster::v1 as pb;
 use tokio::sync::broadcast;
 use tonic::Status;
 
+use crate::channel::address_book::AddressBook;
 use crate::channel::removal::{Admission, REMOVED_SEND};
 use crate::channel::validity::{self, Faults, Times, Validity};
 use crate::channel::{FIRST_UPKEEP, UPKEEP_EVERY};
@@ -27,8 +29,9 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// One end of a handshake. Every packet has its sender's, so that any packet can open a stream.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Greeting {
+    pub(super) address: Arc<str>,
     /// The boot number at the start of the process; `None` for a request outside the streams.
     pub(super) process: Option<u64>,
     pub(super) certificate: Validity,
@@ -57,9 +60,18 @@ pub(super) enum Rebuff {
 }
 
 struct Stream {
+    address: Arc<str>,
     process: u64,
     heard_at: Time,
     removed_since: Option<Time>,
+}
+
+/// The addresses that a member knows before it has read its tables.
+pub(super) struct Network {
+    pub(super) address: String,
+    pub(super) seeds: Vec<String>,
+    /// The members that the answer to its join has named. Only its first start knows them.
+    pub(super) first_members: Vec<(NodeId, String)>,
 }
 
 pub(super) struct Channel {
@@ -69,8 +81,10 @@ pub(super) struct Channel {
     reports: broadcast::Receiver<Event>,
     own: Greeting,
     pub(super) faults: Faults,
-    /// The nodes whose addresses are known: from the join, from the tables, or from their own streams.
-    peers: BTreeSet<NodeId>,
+    book: AddressBook,
+    seeds: Vec<String>,
+    /// The working addresses that each peer has named last.
+    hints: BTreeMap<NodeId, Vec<String>>,
     incoming: BTreeMap<NodeId, Stream>,
     upkeep_at: Time,
     ping_at: Time,
@@ -82,23 +96,30 @@ impl Channel {
         (id, boot): (NodeId, u64),
         tables: Arc<RwLock<Tables>>,
         certificate: Validity,
-        seeds: BTreeSet<NodeId>,
+        network: Network,
     ) -> Channel {
         let (events, reports) = broadcast::channel(1);
         let cluster_ms = tables.read().unix_ms();
+        let mut book = AddressBook::new(id, network.address.clone());
+        for (member, address) in &network.first_members {
+            book.offer(*member, address, false);
+        }
         Channel {
             id,
             tables,
             admission: Admission::new(id, events),
             reports,
             own: Greeting {
+                address: network.address.into(),
                 process: Some(boot),
                 certificate,
                 wall_ms: clock::wall_ms(),
                 cluster_ms,
             },
             faults: Faults::default(),
-            peers: seeds,
+            book,
+            seeds: network.seeds,
+            hints: BTreeMap::new(),
             incoming: BTreeMap::new(),
             upkeep_at: clock::now() + FIRST_UPKEEP,
             ping_at: clock::now(),
@@ -107,11 +128,48 @@ impl Channel {
     }
 
     pub(super) fn greeting(&self) -> Greeting {
-        self.own
+        self.own.clone()
+    }
+
+    /// The addresses for the next start.
+    pub(super) fn into_network(self) -> Network {
+        let address = self.own.address.to_string();
+        Network { address, seeds: self.seeds, first_members: Vec::new() }
+    }
+
+    pub(super) fn address_of(&self, peer: NodeId) -> Option<String> {
+        self.book.peers().find(|(id, _)| *id == peer).map(|(_, address)| address.to_owned())
     }
 
     pub(super) fn knows(&self, peer: NodeId) -> bool {
-        self.peers.contains(&peer)
+        self.book.peers().any(|(id, _)| id == peer)
+    }
+
+    /// The peers whose packets have lately come from the address at which they are called.
+    fn connected(&self) -> BTreeSet<NodeId> {
+        let is_connected = |(id, address): &(NodeId, &str)| {
+            let stream = self.incoming.get(id);
+            stream.is_some_and(|it| {
+                *it.address == **address && clock::now() < it.heard_at + SILENCE_MAX
+            })
+        };
+        self.book.peers().filter(is_connected).map(|(id, _)| id).collect()
+    }
+
+    pub(super) fn working_addresses(&self) -> Vec<String> {
+        self.book.working(&self.connected())
+    }
+
+    pub(super) fn note_hints(&mut self, from: NodeId, addresses: Vec<String>) {
+        self.hints.insert(from, addresses);
+    }
+
+    /// The correction of this member's row, if that has another address.
+    pub(super) fn own_row_update(&self) -> Option<pb::UpdateNode> {
+        let tables = self.tables.read();
+        let row = tables.node(self.id).filter(|row| *row.address != *self.own.address)?;
+        let address = self.own.address.to_string();
+        Some(pb::UpdateNode { id: self.id.0, address, software: row.software.clone() })
     }
 
     pub(super) fn set_peers(&mut self, leaving: BTreeSet<NodeId>) {
@@ -120,14 +178,18 @@ impl Channel {
             return;
         }
         self.admission.follow(&tables, leaving);
-        if self.peers.iter().any(|id| self.admission.is_removed(*id, &tables)) {
+        if self.book.peers().any(|(id, _)| self.admission.is_removed(id, &tables)) {
             self.drop_removed_at.get_or_insert(clock::now() + REMOVED_SEND);
         }
-        self.peers.extend(tables.members().map(|(id, _)| id).filter(|id| *id != self.id));
+        let connected = self.connected();
+        for (id, address) in self.book.changed_rows(&tables) {
+            self.book.offer(id, &address, connected.contains(&id));
+        }
     }
 
-    /// Does what is due. Returns the peers that get a keepalive now.
-    pub(super) fn run(&mut self) -> Vec<NodeId> {
+    /// Does what is due. Returns the peers that get a keepalive now, each at its address and at those
+    /// of the search.
+    pub(super) fn run(&mut self) -> Vec<(NodeId, String)> {
         let now = clock::now();
         self.own.wall_ms = clock::wall_ms();
         if self.upkeep_at <= now {
@@ -137,13 +199,15 @@ impl Channel {
         }
         if self.drop_removed_at.take_if(|at| *at <= now).is_some() {
             let tables = self.tables.read();
-            self.peers.retain(|id| !self.admission.is_removed(*id, &tables));
+            self.book.retain(|id| !self.admission.is_removed(id, &tables));
         }
         if now < self.ping_at {
             return Vec::new();
         }
         self.ping_at = now + PING_EVERY;
-        self.peers.iter().copied().collect()
+        let hints = self.hints.values().flatten().chain(&self.seeds).cloned().collect();
+        let known = self.book.peers().map(|(id, address)| (id, address.to_owned()));
+        known.chain(self.book.attempts(&self.connected(), hints)).collect()
     }
 
     fn keep_certificate_valid(&mut self) {
@@ -176,8 +240,10 @@ impl Channel {
         }
         self.admission.check_caller(from, &tables).map_err(Rebuff::Refusal)?;
         if let Some(process) = greeting.process {
-            self.incoming.insert(from, Stream { process, heard_at: now, removed_since: None });
-            self.peers.insert(from);
+            let address = Arc::clone(&greeting.address);
+            self.book.offer(from, &address, false);
+            self.incoming
+                .insert(from, Stream { address, process, heard_at: now, removed_since: None });
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use bytes::Bytes;
-use channel::{Channel, Greeting, Rebuff};
+use channel::{Channel, Greeting, Network, Rebuff};
 use disk::{CLUSTER, Disk};
 use parking_lot::Mutex;
 use sbc_proto::cluster::v1::command::Op;
@@ -46,8 +46,7 @@ pub struct Volume {
     id: NodeId,
     disk: Disk,
     certificate: Validity,
-    /// The members that the answer to its join has named. Only its first start knows them.
-    seeds: BTreeSet<NodeId>,
+    network: Network,
 }
 
 impl Volume {
@@ -63,13 +62,17 @@ impl Volume {
         let mut tables = Tables::genesis(CLUSTER, &members);
         tables.preset(SECRET, b"the secret of a simulated cluster");
         let position = Position::genesis(&ids);
-        let volume = |id: &NodeId| Volume {
+        let volume = |(id, row): &(NodeId, Node)| Volume {
             id: *id,
             disk: Disk::first(&tables, &position),
             certificate: Validity::lasting(NODE_DAYS - age_days, Times::now(0)),
-            seeds: BTreeSet::new(),
+            network: Network {
+                address: row.address.clone(),
+                seeds: Vec::new(),
+                first_members: Vec::new(),
+            },
         };
-        ids.iter().map(volume).collect()
+        members.iter().map(volume).collect()
     }
 
     /// Asks a member to admit the node `name`, and returns its empty disk. `None` if the node has to try
@@ -102,12 +105,28 @@ impl Volume {
             id,
             disk: Disk::empty(),
             certificate: Validity::lasting(NODE_DAYS, Times::now(tables.unix_ms())),
-            seeds: tables.members().map(|(other, _)| other).filter(|other| *other != id).collect(),
+            network: Network {
+                address: format!("{name}:1"),
+                seeds: Vec::new(),
+                first_members:
+                    tables.members().map(|(id, row)| (id, row.address.clone())).collect(),
+            },
         }))
     }
 
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// The address of its peer channel.
+    pub fn address(&self) -> &str {
+        &self.network.address
+    }
+
+    /// Gives the machine another address, and its configuration other seeds.
+    pub fn readdress(&mut self, address: String, seeds: Vec<String>) {
+        self.network.address = address;
+        self.network.seeds = seeds;
     }
 
     /// Whether its certificate has ended before it got the cluster's state. A start then joins again.
@@ -119,7 +138,16 @@ impl Volume {
 /// A message from one member to another.
 pub struct Packet {
     greeting: Greeting,
+    /// The address that the sender has called; `None` for a response and for a guardian's notice.
+    destination: Option<String>,
     content: Content,
+}
+
+impl Packet {
+    /// Whether the packet reaches the member that it is for, if that member has this address.
+    pub fn reaches(&self, address: &str) -> bool {
+        self.destination.as_ref().is_none_or(|destination| destination == address)
+    }
 }
 
 enum Content {
@@ -130,7 +158,8 @@ enum Content {
     },
     Relayed(Bytes),
     Death(DeathNotice),
-    Keepalive,
+    /// With the addresses at which the sender reaches its peers.
+    Keepalive(Vec<String>),
     /// The error with which the sender has ended a stream of the receiver.
     Refusal(Status),
 }
@@ -171,10 +200,10 @@ fn open(config: &Config, id: NodeId, disk: &mut Disk, lease: &LeaseCell) -> Raft
 impl Member {
     /// Starts a member from its disk. `config` gives the timing and the limits.
     pub fn start(config: &Config, volume: Volume) -> Member {
-        let Volume { id, mut disk, certificate, seeds } = volume;
+        let Volume { id, mut disk, certificate, network } = volume;
         let lease = LeaseCell::default();
         let core = open(config, id, &mut disk, &lease);
-        let mut channel = Channel::open((id, disk.boot), core.tables(), certificate, seeds);
+        let mut channel = Channel::open((id, disk.boot), core.tables(), certificate, network);
         channel.set_peers(core.leaving());
         let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
@@ -268,18 +297,28 @@ impl Member {
     }
 
     fn packet(&self, content: Content) -> Packet {
-        Packet { greeting: self.channel.greeting(), content }
+        Packet { greeting: self.channel.greeting(), destination: None, content }
+    }
+
+    /// A packet in the stream to a known peer.
+    fn addressed(&self, to: NodeId, content: Content) -> (NodeId, Packet) {
+        (to, Packet { destination: self.channel.address_of(to), ..self.packet(content) })
     }
 
     /// The power fails. `kept` chooses how many of the unsynced writes have reached the disk.
     pub fn crash(mut self, kept: impl FnOnce(u64) -> u64) -> Volume {
         self.disk.crash(kept);
         let certificate = self.channel.greeting().certificate;
-        Volume { id: self.handle.id(), disk: self.disk, certificate, seeds: BTreeSet::new() }
+        Volume {
+            id: self.handle.id(),
+            disk: self.disk,
+            certificate,
+            network: self.channel.into_network(),
+        }
     }
 
     pub fn receive(&mut self, from: NodeId, packet: Packet) {
-        let Packet { greeting, content } = packet;
+        let Packet { greeting, content, .. } = packet;
         // A refusal is the response in a stream that this member has opened.
         if !matches!(content, Content::Refusal(_)) {
             match self.channel.admit(from, &greeting) {
@@ -289,7 +328,7 @@ impl Member {
             }
         }
         match content {
-            Content::Keepalive => {}
+            Content::Keepalive(addresses) => self.channel.note_hints(from, addresses),
             Content::Refusal(status) => self.channel.note_refusal(&status),
             Content::Raft(bytes) => self.give(Input::Message { from, bytes }),
             Content::Snapshot { message, file } => {
@@ -362,8 +401,19 @@ impl Member {
     /// Does all that is due, and adds the packets for other members to `sent`. True if the users of
     /// the handle have got an event, a reply, a confirmation or a relayed message.
     pub fn run(&mut self, sent: &mut Vec<(NodeId, Packet)>) -> bool {
-        for peer in self.channel.run() {
-            sent.push((peer, self.packet(Content::Keepalive)));
+        let keepalives = self.channel.run();
+        if !keepalives.is_empty()
+            && let Some(update) = self.channel.own_row_update()
+        {
+            self.handle.submit(
+                Command::new(Op::UpdateNode(update)),
+                self.config.timing.propose,
+                drop,
+            );
+        }
+        for (peer, address) in keepalives {
+            let packet = self.packet(Content::Keepalive(self.channel.working_addresses()));
+            sent.push((peer, Packet { destination: Some(address), ..packet }));
         }
         for (peer, status) in std::mem::take(&mut self.refusals) {
             sent.push((peer, self.packet(Content::Refusal(status))));
@@ -385,7 +435,7 @@ impl Member {
             self.take_mail();
         }
         let relays = self.relays.try_iter().filter(|(to, _)| self.channel.knows(*to));
-        sent.extend(relays.map(|(to, data)| (to, self.packet(Content::Relayed(data)))));
+        sent.extend(relays.map(|(to, data)| self.addressed(to, Content::Relayed(data))));
         if let Some(removal) = self.channel.poll() {
             self.is_removed = true;
             self.publish(removal);
@@ -432,13 +482,13 @@ impl Member {
     fn carry_out(&mut self, output: Output, sent: &mut Vec<(NodeId, Packet)>) {
         match output {
             Output::Send { to, .. } if !self.channel.knows(to) => self.give(Input::Unreachable(to)),
-            Output::Send { to, bytes } => sent.push((to, self.packet(Content::Raft(bytes)))),
+            Output::Send { to, bytes } => sent.push(self.addressed(to, Content::Raft(bytes))),
             Output::SendSnapshot { to, message, index } => {
                 let file =
                     self.disk.snapshots.get(&index).filter(|_| self.channel.knows(to)).cloned();
                 self.give(Input::SnapshotSent { to, ok: file.is_some() });
                 sent.extend(
-                    file.map(|file| (to, self.packet(Content::Snapshot { message, file }))),
+                    file.map(|file| self.addressed(to, Content::Snapshot { message, file })),
                 );
             }
             Output::Persist(persist) => self.disk.cache(persist),

@@ -178,7 +178,7 @@ impl Tables {
             && self.owns_calls_elsewhere(id)
     }
 
-    /// Whether another node has failed, and no node that is up would serve better than this drained
+    /// Whether another node has failed or stops, and no node that is up would serve better than this drained
     /// one. If an operator has drained all nodes, none has failed.
     fn is_needed_as_last_resort(
         &self,
@@ -191,20 +191,23 @@ impl Tables {
         }
         let mut has_failure = false;
         for (other, node) in self.nodes().filter(|(other, _)| *other != id) {
-            let is_impaired = conditions.get(&other).is_some_and(|it| it.is_impaired());
+            let of_other = conditions.get(&other).copied().unwrap_or_default();
+            let stops = of_other.admission == Admission::Stopping;
+            let needs_relief = (stops || of_other.is_impaired()) && condition.can_replace(of_other);
             match node.state {
-                NodeState::Up if !is_impaired || condition.is_impaired() => return false,
+                NodeState::Up if !needs_relief => return false,
                 NodeState::Up | NodeState::Down => has_failure = true,
-                NodeState::Joining | NodeState::Draining | NodeState::Drained => {}
+                NodeState::Draining | NodeState::Drained => has_failure |= stops && needs_relief,
+                NodeState::Joining => {}
             }
         }
         has_failure
     }
 
-    /// Whether another node is up, in contact, not impaired and not stopping.
+    /// Whether another node is up, in contact, and in a condition to replace this one.
     fn has_sound_successor(&self, id: NodeId, conditions: &Conditions) -> bool {
-        let can_serve = |it: &Condition| !it.is_impaired() && it.admission != Admission::Stopping;
-        let is_sound = |other| conditions.get(&other).is_some_and(can_serve);
+        let own = conditions.get(&id).copied().unwrap_or_default();
+        let is_sound = |other| conditions.get(&other).is_some_and(|it| it.can_replace(own));
         self.nodes().any(|(other, node)| other != id && node.is_eligible() && is_sound(other))
     }
 

@@ -1,5 +1,6 @@
 //! Tests of cluster nodes with their channel, disks and discovery, as one program.
 
+mod addresses;
 mod bootstrap;
 mod copies;
 mod damage;

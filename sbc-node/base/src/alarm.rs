@@ -66,6 +66,8 @@ kinds! {
     ///
     /// - `a device of floating addresses has no carrier:` …, `a device of floating addresses is missing:` …:
     ///   the text names the device; the node gives calls and addresses to the others
+    /// - `gateway` … `does not answer on` …: the node gives calls and addresses to one that the gateway
+    ///   answers. Check the VLAN of the switch port, or the gateway if all nodes have the alarm
     Link = "link", "SbcAlarm";
     /// A floating address that the node cannot serve.
     ///

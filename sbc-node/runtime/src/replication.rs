@@ -544,8 +544,7 @@ impl Replication {
         if !self.handle.lease_valid() {
             return Some("no lease: no majority confirms this node");
         }
-        let state = self.handle.read(|tables| tables.node(self.handle.id()).map(|row| row.state));
-        match state {
+        match self.handle.member_states().get(&self.handle.id()) {
             Some(NodeState::Up) if self.taken.status().is_stranded => Some("draining"),
             Some(NodeState::Up) if self.taken.status().is_behind => {
                 Some("applying the configuration")
@@ -654,8 +653,13 @@ impl Component for Replication {
             alarms.push(Alarm::of_kind(AlarmKind::Clock, problem));
         }
         let status = self.taken.status();
-        if status.is_link_lost {
-            let faults: Vec<String> = status.link_faults.iter().map(ToString::to_string).collect();
+        let links = status.link_faults.iter().filter(|_| status.is_link_lost);
+        let mut faults: Vec<String> = links.map(ToString::to_string).collect();
+        for gateway in &status.lost_gateways {
+            faults
+                .push(format!("gateway {} does not answer on {}", gateway.address, gateway.device));
+        }
+        if !faults.is_empty() {
             alarms.push(Alarm::of_kind(AlarmKind::Link, faults.join("; ")));
         }
         let problems = status.address_problems.iter();

@@ -328,6 +328,9 @@ async fn stop(context: &Context, kind: Stop) {
     if tokio::time::timeout(UPLOAD_TIME, context.recordings.keeper.flush()).await.is_err() {
         tracing::warn!("recordings were not moved in time: they stay in their directory");
     }
+    if let Some(cluster) = &context.cluster {
+        cluster.give_up_vote().await;
+    }
 }
 
 /// Waits for the last files of recordings, so that their CDRs get the digests.

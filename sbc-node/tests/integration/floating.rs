@@ -12,7 +12,9 @@ use media_sockets::Messages;
 use sbc_cluster::Timing;
 use sbc_core::contract::{SendError, SendToken};
 use sbc_core::net::{InterfaceId, Transport};
-use sbc_edge::floating::{Floating, FloatingError, Lifetime, Permit, Placed};
+use sbc_edge::floating::{
+    Floating, FloatingError, Gateway, GatewayProbe, Lifetime, Permit, Placed,
+};
 use sbc_edge::shard::queue::Parcel;
 use sbc_edge::transport::Settings;
 use sbc_edge::transport::tcp::AddressLoss;
@@ -65,6 +67,51 @@ fn an_address_is_taken_and_released() {
             assert!(!floating.release(&placed).expect("releasing twice is the same"));
         }
         assert!(ip("addr show dev f0").contains("192.0.2.1/24"), "the device's own address stays");
+    });
+}
+
+/// The gateway is at the other end of the veth pair, in a namespace of its own.
+#[test]
+fn a_gateway_answers_only_on_its_network_and_learns_no_floating_address() {
+    in_namespace(async || {
+        let device_side = nix::unistd::gettid();
+        let (orders, received) = std::sync::mpsc::channel::<String>();
+        let (replies, outputs) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("namespace");
+            received.into_iter().try_for_each(|words| replies.send(ip(&words)))
+        });
+        let at_gateway = |words: &str| {
+            orders.send(words.to_owned()).expect("the gateway's thread");
+            outputs.recv().expect("its output")
+        };
+        at_gateway(&format!("link add g0 type veth peer name g1 netns {device_side}"));
+        at_gateway("link set g0 up");
+        ip("link set g1 up");
+        ip("addr add 198.51.100.9/24 dev g1");
+        let floating = ["198.51.100.9".parse().expect("address")];
+        for (address, prefix) in [("198.51.100.254", "24"), ("2001:db8::fe", "64 nodad")] {
+            let gateway =
+                Gateway { address: address.parse().expect("address"), device: "g1".to_owned() };
+            let elsewhere = Gateway { device: "f0".to_owned(), ..gateway.clone() };
+            let [right, wrong] = [gateway, elsewhere]
+                .map(|it| GatewayProbe::open(&it, &floating).expect("a socket"));
+            assert!(!right.ask(), "{address} does not exist yet");
+            at_gateway(&format!("addr add {address}/{prefix} dev g0"));
+            sbc_kit::until("an answer", PATIENCE, || {
+                assert!(!wrong.ask());
+                right.ask()
+            });
+        }
+        assert!(!at_gateway("neigh show").contains("198.51.100.9"));
+        ip("addr add 198.51.100.2/24 dev g1");
+        let gateway = Gateway {
+            address: "198.51.100.254".parse().expect("address"),
+            device: "g1".to_owned(),
+        };
+        let probe = GatewayProbe::open(&gateway, &floating).expect("a socket");
+        sbc_kit::until("an answer", PATIENCE, || probe.ask());
+        assert!(at_gateway("neigh show").contains("198.51.100.2 "), "the fixed address asks");
     });
 }
 

@@ -74,6 +74,7 @@ impl Ballot {
             stands: self.stands,
             agrees,
             witness: self.is_witness,
+            peer_addresses: Vec::new(),
         }
     }
 

@@ -6,10 +6,12 @@ use crate::state::NodeState;
 
 const NO_LINK: Option<Impairment> = Some(Impairment::LinkLost);
 
-struct Trio {
+pub(super) struct Trio {
     cores: Vec<RaftNode>,
-    cells: Vec<LeaseCell>,
-    now: Time,
+    pub(super) cells: Vec<LeaseCell>,
+    pub(super) now: Time,
+    /// The members that send and receive nothing.
+    pub(super) absent: BTreeSet<NodeId>,
     is_cut: bool,
     /// Whether the leader keeps no condition and returns each request unchanged, as earlier releases do.
     has_earlier_leader: bool,
@@ -20,9 +22,20 @@ struct Trio {
 impl Trio {
     /// Returns the cluster, its leader and a follower.
     fn new() -> (Trio, NodeId, NodeId) {
+        let trio = Trio::with_witness(None);
+        let leader = trio.cores[0].leader.expect("a leader");
+        (trio, leader, NodeId(leader.0 % 3 + 1))
+    }
+
+    pub(super) fn with_witness(witness: Option<NodeId>) -> Trio {
         let cells: Vec<LeaseCell> = (0..3).map(|_| LeaseCell::default()).collect();
         let start = |(id, cell): (u64, &LeaseCell)| {
-            let log = recovered(Entry { index: 2, term: 1, ..Entry::default() });
+            let mut log = recovered(Entry { index: 2, term: 1, ..Entry::default() });
+            let row = |(id, node): (NodeId, &Node)| {
+                (id, Node { witness: Some(id) == witness, ..node.clone() })
+            };
+            let members: Vec<_> = log.tables.members().map(row).collect();
+            log.tables = Tables::genesis(log.tables.cluster_id(), &members);
             let config = RaftNodeConfig { id: NodeId(id), ..config() };
             RaftNode::new(config, log, cell.clone(), Time::ZERO).expect("a core")
         };
@@ -31,20 +44,20 @@ impl Trio {
             cores,
             cells,
             now: Time::ZERO,
+            absent: BTreeSet::new(),
             is_cut: false,
             has_earlier_leader: false,
             earlier_follower: None,
         };
         trio.run_ms(1_500);
-        let leader = trio.cores[0].leader.expect("a leader");
-        (trio, leader, NodeId(leader.0 % 3 + 1))
+        trio
     }
 
-    fn index(id: NodeId) -> usize {
+    pub(super) fn index(id: NodeId) -> usize {
         usize::try_from(id.0 - 1).expect("small")
     }
 
-    fn core(&mut self, id: NodeId) -> &mut RaftNode {
+    pub(super) fn core(&mut self, id: NodeId) -> &mut RaftNode {
         &mut self.cores[Trio::index(id)]
     }
 
@@ -59,7 +72,7 @@ impl Trio {
         (tables.node(id).expect("a member").state, tables.automatic_drain(id).is_some())
     }
 
-    fn run_ms(&mut self, ms: u64) {
+    pub(super) fn run_ms(&mut self, ms: u64) {
         let until = self.now + Duration::from_millis(ms);
         while self.now < until {
             self.now += TICK;
@@ -79,6 +92,11 @@ impl Trio {
         for output in &outputs {
             let (to, input) = match output {
                 Output::Persist(write) => (from, Input::Persisted(write.number)),
+                Output::Send { to, .. }
+                    if self.absent.contains(&from) || self.absent.contains(to) =>
+                {
+                    continue;
+                }
                 Output::Send { to, bytes } if !self.is_cut => {
                     (*to, Input::Message { from, bytes: self.received(from, bytes) })
                 }

@@ -53,6 +53,20 @@ pub(super) fn check_public_addresses(cx: &mut Context<'_>, rows: &[Spanned<raw::
     }
 }
 
+/// Reports gateways that are not the address of a neighbour.
+pub(super) fn check_gateways(cx: &mut Context<'_>, rows: &[Spanned<raw::FloatingAddress>]) {
+    for gateway in rows.iter().filter_map(|row| row.get_ref().gateway.as_ref()) {
+        let ip = *gateway.get_ref();
+        let floats = rows.iter().any(|row| row.get_ref().address == ip);
+        if floats || ip.is_unspecified() || ip.is_multicast() || ip.is_loopback() {
+            cx.problem(
+                gateway.span(),
+                format!("{ip} cannot be a gateway: name a router on the device's network"),
+            );
+        }
+    }
+}
+
 /// Reports addresses of one group that prefer different nodes.
 pub(super) fn check_preferences(cx: &mut Context<'_>, rows: &[Spanned<raw::FloatingAddress>]) {
     for (index, row) in rows.iter().enumerate() {
@@ -145,6 +159,27 @@ mod tests {
             Surroundings { base, env: &|_| None, hostname: "n", cores: 1, interfaces: &[] };
         let config = check_in(&text, &around);
         config.unwrap_or_else(|problems| panic!("{problems:?}\n{text}"))
+    }
+
+    #[test]
+    fn a_gateway_is_the_address_of_a_neighbour() {
+        let base = Path::new("/");
+        let around =
+            Surroundings { base, env: &|_| None, hostname: "n", cores: 1, interfaces: &[] };
+        let gateway_of = |gateway: &str| {
+            let text = format!(
+                "[[interface]]\nname = \"in\"\nlisten = \"udp://192.0.2.1:5060\"\n\
+                 [cluster]\ndata = \"raft\"\nfailover = \"address\"\n[[cluster.address]]\n\
+                 address = \"192.0.2.1\"\ndevice = \"eth0\"\ngateway = \"{gateway}\"\n"
+            );
+            check_in(&text, &around).ok()?.cluster?.addresses[0].gateway
+        };
+        for good in ["192.0.2.254", "fe80::1"] {
+            assert_eq!(gateway_of(good), good.parse().ok());
+        }
+        for bad in ["192.0.2.1", "0.0.0.0", "127.0.0.1", "ff02::2"] {
+            assert_eq!(gateway_of(bad), None, "{bad}");
+        }
     }
 
     /// The groups of the listeners of one interface.

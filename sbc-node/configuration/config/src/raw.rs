@@ -598,7 +598,7 @@ pub(super) struct Join {
     /// The time for which the node tries to join; after that it ends. Default: `"60s"`, with a key
     /// `"10m"`.
     pub(super) within: Option<Spanned<Span>>,
-    /// Members, `HOST[:PORT]`.
+    /// Members, `HOST[:PORT]`. A node that has joined also looks there for members whose address has changed.
     #[serde(default)]
     pub(super) seeds: Vec<Spanned<PeerText>>,
     /// A name whose addresses are members.
@@ -643,6 +643,9 @@ pub(super) struct FloatingAddress {
     /// Name of the node that takes the group when it is free; with `balance`, the group also returns to
     /// it. Default: any.
     pub(super) prefer: Option<Spanned<String>>,
+    /// A router on the device's network, such as `"192.0.2.1"`. If it does not answer this node's ARP
+    /// requests or neighbour solicitations for 3 s, a node that it answers takes over. Default: no check.
+    pub(super) gateway: Option<Spanned<std::net::IpAddr>>,
     /// Its public address behind 1:1 NAT. Every listener and media port on the address advertises it,
     /// in place of an address in `advertise` of the interface; a name there stays in SIP.
     pub(super) advertise: Option<Spanned<std::net::IpAddr>>,

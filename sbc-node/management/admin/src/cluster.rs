@@ -100,6 +100,7 @@ async fn status(
         () if status.core.leader == Some(id) => MemberRole::Leader,
         () => MemberRole::Voter,
     };
+    let states = handle.member_states();
     let nodes = status.nodes.iter().map(|(id, node)| {
         let peer = status.peers.iter().find(|p| p.node == *id);
         let is_drained = matches!(node.state, NodeState::Draining | NodeState::Drained);
@@ -108,7 +109,7 @@ async fn status(
             id: id.0,
             name: node.name.clone(),
             address: node.address.clone(),
-            state: node.state.as_str().to_owned(),
+            state: states.get(id).unwrap_or(&node.state).as_str().to_owned(),
             role: role(*id).into(),
             epoch: node.epoch,
             software: node.software.clone(),

@@ -59,6 +59,9 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
             if order.leave && !clustered && has_others(&mut cluster).await {
                 return Err(Failure::Refused(NO_MAJORITY.to_owned()));
             }
+            if !order.leave {
+                warn_if_vote_is_needed(&mut cluster).await;
+            }
             if !order.leave || !clustered {
                 order.say("drained");
             }
@@ -76,6 +79,28 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
         order.say("drained, left the cluster");
     }
     Ok(())
+}
+
+/// A drained node still votes, so `drained` alone would not mean that it is safe to switch it off.
+async fn warn_if_vote_is_needed(cluster: &mut ClusterClient<Channel>) {
+    let Ok(status) = cluster.status(pb::ClusterStatusRequest {}).await else { return };
+    if let Some(warning) = vote_warning(status.get_ref()) {
+        eprintln!("sbcctl: {warning}");
+    }
+}
+
+fn vote_warning(status: &pb::ClusterStatusReply) -> Option<String> {
+    let voters = || status.nodes.iter().filter(|node| node.votes());
+    let left = voters().filter(|node| node.id != status.id && !node.is(MemberState::Down));
+    if !has_heir(status) || 2 * left.count() > voters().count() {
+        return None;
+    }
+    let advice = if status.nodes.iter().any(|node| node.has_role(MemberRole::Witness)) {
+        "stop its service before you switch the machine off, so that it gives up its vote"
+    } else {
+        "if it stops, they give up their floating addresses, and their calls fall silent"
+    };
+    Some(format!("the other members have no majority without this node: {advice}"))
 }
 
 /// The cost of stopping a node.
@@ -383,6 +408,15 @@ mod tests {
             let status = pb::ClusterStatusReply { dialogs, ..cluster(("voter", "up"), others) };
             assert_eq!(Loss::in_cluster(calls, &status, &[]), loss, "{others:?}");
         }
+    }
+
+    #[test]
+    fn a_drain_warns_if_the_others_need_the_vote_of_the_node() {
+        let warning =
+            |third| vote_warning(&cluster(("voter", "drained"), &[("leader", "up"), third]));
+        assert_eq!(warning(("witness", "up")), None);
+        assert!(warning(("witness", "down")).is_some_and(|it| it.ends_with("gives up its vote")));
+        assert!(warning(("voter", "down")).is_some_and(|it| it.ends_with("fall silent")));
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! Gives the leadership, the calls and the addresses of a node that stops to the other nodes.
+//! Gives the leadership, the calls and the addresses of a node that stops to the other nodes, and
+//! waits until they can do without its vote.
 
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{Command, NodeId};
+use sbc_cluster::{Command, NodeId, NodeState};
 use sbc_store::takeover::drained;
 
 use super::{LOOK_EVERY, Replication};
@@ -11,6 +12,10 @@ use super::{LOOK_EVERY, Replication};
 const HAND_ON: Duration = Duration::from_secs(1);
 /// The time that a leader may take to commit that a node is down.
 const DECLARED_WITHIN: Duration = Duration::from_millis(500);
+/// The time that the leader may take to call on a drained node as the last resort.
+const LAST_RESORT_WITHIN: Duration = Duration::from_secs(1);
+/// The time that the leader may take to turn this member and an absent one into learners.
+const VOTE_GIVEN_UP_WITHIN: Duration = Duration::from_secs(5);
 
 impl Replication {
     /// Moves calls and addresses to the other nodes. True when nothing is left here; false if no
@@ -23,6 +28,7 @@ impl Replication {
             return true;
         }
         let id = self.handle.id();
+        self.await_last_resort().await;
         let Some(heir) = self.heir() else { return false };
         let hurry_at = Instant::now() + self.cloud_time();
         let moved = tokio::time::timeout(within + self.cloud_time(), async {
@@ -56,6 +62,56 @@ impl Replication {
             if self.heir().is_none() {
                 missed_at = Instant::now();
             }
+        }
+    }
+
+    /// Waits until the others have a majority without this member, if the leader can bring that about
+    /// (`votes.rs` in `sbc-cluster`). Warns if the stop costs them their majority.
+    pub async fn give_up_vote(&self) {
+        let until = Instant::now() + VOTE_GIVEN_UP_WITHIN;
+        let has_witness = self.handle.read(|tables| tables.members().any(|(_, it)| it.witness));
+        let mut look = tokio::time::interval(LOOK_EVERY);
+        while self.is_vote_needed() {
+            if !has_witness || Instant::now() >= until {
+                tracing::warn!(
+                    "the other members have no majority without this one: they give up their floating \
+                     addresses until another member is back"
+                );
+                return;
+            }
+            look.tick().await;
+        }
+    }
+
+    /// Whether another node serves, and would have no majority without this member.
+    fn is_vote_needed(&self) -> bool {
+        let status = self.handle.status();
+        let (id, voters) = (self.handle.id(), &status.core.voters);
+        if self.heir().is_none() || !voters.contains(&id) || self.taken.is_removed() {
+            return false;
+        }
+        // The tables show a member as alive for a moment after its process has ended.
+        let is_lost = |other| status.peers.iter().any(|peer| peer.node == other && !peer.connected);
+        let staying = status.nodes.iter().filter(|(other, node)| {
+            // A witness is drained only when it stops.
+            let stays =
+                if node.witness { node.state == NodeState::Up } else { node.state.is_live() };
+            *other != id && voters.contains(other) && stays && !is_lost(*other)
+        });
+        2 * staying.count() <= voters.len()
+    }
+
+    /// Waits for the leader to suspend the drain of another node, if only a drained one is left. It does
+    /// so when this node reports that it stops.
+    async fn await_last_resort(&self) {
+        let is_drained = |(id, node): (NodeId, &sbc_cluster::Node)| {
+            id != self.handle.id() && matches!(node.state, NodeState::Draining | NodeState::Drained)
+        };
+        let has_drained_node = || self.handle.read(|tables| tables.nodes().any(is_drained));
+        let until = Instant::now() + LAST_RESORT_WITHIN;
+        let may_come = || self.handle.lease_valid() && has_drained_node() && Instant::now() < until;
+        while self.heir().is_none() && may_come() {
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 

@@ -1,5 +1,6 @@
 //! The types that the takeover machine and its driver exchange.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{
-    Admission, Command, CommandResult, Condition, Event, NodeId, ProposeError, Tables, Timing,
+    Admission, Command, CommandResult, Condition, Event, NodeId, NodeState, ProposeError, Tables,
+    Timing,
 };
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
 };
 use sbc_edge::cluster::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
-use sbc_edge::floating::{Mac, Placed};
+use sbc_edge::floating::{Gateway, Mac, Placed};
 use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_edge::transport::tcp::AddressLoss;
 
@@ -60,6 +62,10 @@ pub trait Host {
     /// The age of the lease's last confirmation; `None` without a lease.
     fn lease_age(&self) -> Option<Duration>;
     fn read<R>(&self, look: impl FnOnce(&Tables) -> R) -> R;
+    /// The states of the members as operators see them.
+    fn member_states(&self) -> BTreeMap<NodeId, NodeState> {
+        self.read(|tables| tables.members().map(|(id, node)| (id, node.state)).collect())
+    }
     /// Decodes the value of a row of the dialogs table.
     ///
     /// # Errors
@@ -121,6 +127,8 @@ pub enum Input {
     InUse(IpAddr, Mac),
     /// The answer to [`Output::ReadClaims`], if another machine has claimed the address.
     Claimed(IpAddr, Mac),
+    /// The answer to [`Output::AskGateway`]: whether the gateway has answered the previous request.
+    Gateway(Gateway, bool),
     /// The answer to [`Output::Propose`].
     Proposed(Purpose, Result<CommandResult, ProposeError>),
     /// All shards have done a step of a hand-over. `waiting` calls need another round.
@@ -147,6 +155,8 @@ pub enum Output {
     ReadClaims(Placed),
     /// Stop listening, and discard the unread claims.
     EndClaims(IpAddr),
+    /// Send a request to a gateway.
+    AskGateway(Gateway),
     /// Write a command to the log. At most one is unanswered for each purpose.
     Propose(Purpose, Command),
     /// Give a command to every shard.
@@ -226,6 +236,7 @@ pub struct Status {
     pub is_link_lost: bool,
     /// The devices that have failed last. They count only while `is_link_lost`.
     pub link_faults: Vec<LinkFault>,
+    pub lost_gateways: Vec<Gateway>,
     /// The driver passes it to the cluster, which reports it with each lease request.
     pub condition: Condition,
     /// Whether no other node could take the calls of a drain: this node has them back, and accepts

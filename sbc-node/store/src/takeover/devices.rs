@@ -8,11 +8,17 @@ use std::time::Instant;
 
 use sbc_cluster::Handle;
 use sbc_edge::cluster::config::ClusterConfig;
-use sbc_edge::floating::{Claims, Floating, FloatingError, Mac, Permit, Placed, Probe};
+use sbc_edge::floating::{
+    Claims, Floating, FloatingError, Gateway, GatewayProbe, Mac, Permit, Placed, Probe,
+};
 
 use super::addresses::lifetime;
 use super::carriers::Carriers;
 use super::contract::{DeviceOrder, DeviceReport, Link};
+
+/// The unanswered requests after which the probe of a gateway is opened again, because its device may
+/// have been replaced or have got another address.
+const REOPEN_AFTER_MISSES: u32 = 3;
 
 /// The devices of the floating addresses.
 pub trait Devices {
@@ -24,6 +30,8 @@ pub trait Devices {
     /// Listens on the device of an address. Returns a machine that has claimed it since the last call.
     fn read_claims(&mut self, placed: &Placed) -> Option<Mac>;
     fn end_claims(&mut self, address: IpAddr);
+    /// Sends a request to a gateway. Returns whether it has answered the previous one.
+    fn ask_gateway(&mut self, gateway: &Gateway) -> bool;
 }
 
 /// The devices of this machine's kernel.
@@ -35,6 +43,9 @@ pub struct KernelDevices {
     /// `None` for a device without neighbours.
     claims: BTreeMap<IpAddr, Option<Claims>>,
     carriers: Carriers,
+    /// Each with the number of its latest requests that were not answered.
+    gateways: BTreeMap<Gateway, (GatewayProbe, u32)>,
+    floating_addresses: Vec<IpAddr>,
 }
 
 impl KernelDevices {
@@ -53,7 +64,12 @@ impl KernelDevices {
         if let Some(permit) = permit {
             floating.fence(permit);
         }
-        Ok(KernelDevices { floating: Some(floating), ..KernelDevices::default() })
+        let floating_addresses = config.addresses.iter().map(|it| it.address).collect();
+        Ok(KernelDevices {
+            floating: Some(floating),
+            floating_addresses,
+            ..KernelDevices::default()
+        })
     }
 }
 
@@ -122,6 +138,25 @@ impl Devices for KernelDevices {
         if let Some(claims) = self.claims.remove(&address).flatten() {
             tokio::task::spawn_blocking(move || drop(claims));
         }
+    }
+
+    fn ask_gateway(&mut self, gateway: &Gateway) -> bool {
+        if let Some((probe, misses)) = self.gateways.get_mut(gateway) {
+            *misses = if probe.ask() { 0 } else { *misses + 1 };
+            if *misses < REOPEN_AFTER_MISSES {
+                return *misses == 0;
+            }
+        }
+        if let Some(former) = self.gateways.remove(gateway) {
+            tokio::task::spawn_blocking(move || drop(former));
+        }
+        match GatewayProbe::open(gateway, &self.floating_addresses) {
+            Ok(probe) => {
+                self.gateways.insert(gateway.clone(), (probe, 0));
+            }
+            Err(error) => tracing::debug!(?gateway, %error, "cannot ask a gateway"),
+        }
+        false
     }
 
     fn link(&self, device: &str) -> Link {

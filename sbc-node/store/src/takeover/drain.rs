@@ -11,6 +11,7 @@
 use sbc_cluster::{Command, NodeState};
 
 use super::contract::{Host, Purpose};
+use super::kept_drain::KeptDrain;
 use super::step::{Facts, Step};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,11 +48,12 @@ pub(super) enum Holding {
 /// The drain of this node.
 pub(super) struct Drain {
     stage: Stage,
+    kept: KeptDrain,
 }
 
 impl Drain {
     pub(super) fn new() -> Drain {
-        Drain { stage: Stage::Inherited }
+        Drain { stage: Stage::Inherited, kept: KeptDrain::default() }
     }
 
     /// Follows this node's row.
@@ -111,6 +113,10 @@ impl Drain {
                 Stage::Serving
             }
         };
+        // The drain of an earlier run is not kept.
+        if before != Stage::Inherited {
+            self.kept.follow(step, matches!(before, Stage::Released { .. }));
+        }
     }
 
     /// A drain that the tables show after this was requested of this run of the node.
@@ -122,6 +128,7 @@ impl Drain {
 
     /// An operator has ended the drain.
     pub(super) fn undo(&mut self) {
+        self.kept.undo();
         if self.stage == Stage::Stranded {
             self.stage = Stage::Serving;
         }

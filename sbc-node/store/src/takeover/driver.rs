@@ -1,6 +1,7 @@
 //! Runs the takeover machine as a task. It waits only for the kernel: the addresses expire unless
 //! they are refreshed in time.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -122,6 +123,10 @@ impl<D: Devices> Host for NodeHost<D> {
 
     fn read<R>(&self, look: impl FnOnce(&Tables) -> R) -> R {
         self.handle.read(look)
+    }
+
+    fn member_states(&self) -> BTreeMap<NodeId, NodeState> {
+        self.handle.member_states()
     }
 
     fn read_call(&self, value: &[u8]) -> Result<ReplicatedCall, RecordError> {
@@ -297,6 +302,10 @@ impl<D: Devices> Driver<D> {
                 return claimant.map(|mac| Input::Claimed(placed.address, mac));
             }
             Output::EndClaims(address) => self.host.devices.end_claims(address),
+            Output::AskGateway(gateway) => {
+                let has_answered = self.host.devices.ask_gateway(&gateway);
+                return Some(Input::Gateway(gateway, has_answered));
+            }
             Output::Propose(purpose, command) => {
                 let proposed = self.proposed.0.clone();
                 self.host.handle.submit(command, self.propose_within, move |result| {

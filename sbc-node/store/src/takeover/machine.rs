@@ -21,6 +21,7 @@ use super::contract::{Host, Input, Output, Purpose, Settings, Status};
 use super::declarations::Declarations;
 use super::defence::Defence;
 use super::drain::{Drain, Holding};
+use super::gateways::Gateways;
 use super::groups::Groups;
 use super::links::Links;
 use super::step::{Facts, Outbox, Step};
@@ -69,6 +70,7 @@ struct Parts {
     on_quorum_loss: OnQuorumLoss,
     drain: Drain,
     links: Links,
+    gateways: Gateways,
     groups: Groups,
     addresses: Addresses,
     conflicts: Conflicts,
@@ -91,6 +93,7 @@ impl Takeover {
             on_quorum_loss: settings.on_quorum_loss,
             drain: Drain::new(),
             links: Links::new(settings.addresses.iter().map(|floating| floating.device.clone())),
+            gateways: Gateways::new(settings, now),
             groups: Groups::new(settings, now),
             addresses: Addresses::new(settings, now),
             conflicts: Conflicts::new(settings),
@@ -169,6 +172,9 @@ impl Parts {
                 if self.defence.note_claim(step.now, ip, mac) {
                     self.addresses.announce_now(step.now);
                 }
+            }
+            Input::Gateway(gateway, has_answered) => {
+                self.gateways.note_result(&gateway, has_answered)
             }
             Input::Proposed(purpose, result) => self.note_answer(step, purpose, result),
             Input::Answered { step, waiting } => self.groups.note_answer(step, waiting),
@@ -275,10 +281,11 @@ impl Parts {
             self.tick_at = step.now + TICK;
             self.links.look(step);
         }
+        self.gateways.step(step);
         self.log_states(step);
         self.follow_quorum(step);
         self.drain.follow(step);
-        step.status.condition = condition(step);
+        step.status.condition = condition(step, &self.gateways);
         self.follow_addresses(step);
         // This comes after the groups, so that no call at an address that is about to move is refused.
         if self.refuses_calls != self.must_refuse_calls(step.facts) {
@@ -338,7 +345,8 @@ impl Parts {
     }
 
     fn log_states(&mut self, step: &Step<'_, impl Host>) {
-        let states = step.host.read(|tables| tables.nodes().map(|(id, n)| (id, n.state)).collect());
+        let mut states = step.host.member_states();
+        step.host.read(|tables| states.retain(|id, _| !tables.is_witness(*id)));
         log_changes(&self.states, &states);
         self.states = states;
     }
@@ -445,8 +453,9 @@ impl Parts {
 }
 
 /// The condition that this node reports to the leader, which drains it while it is impaired.
-fn condition(step: &Step<'_, impl Host>) -> Condition {
+fn condition(step: &Step<'_, impl Host>, gateways: &Gateways) -> Condition {
     let mut impairments = Impairments::default();
+    gateways.report(&mut impairments);
     if step.status.is_link_lost {
         impairments.insert(Impairment::LinkLost);
     }

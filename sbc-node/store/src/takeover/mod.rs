@@ -14,7 +14,9 @@
 //! | `defence.rs` | a held address that another machine claims is announced again |
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
 //! | `drain.rs` | the stages of a drain, whether an operator or the leader has begun it |
+//! | `kept_drain.rs` | an operator's drain outlasts a time in which the node is declared down |
 //! | `links.rs`, `carriers.rs` | the links of the floating addresses, which are part of this node's condition |
+//! | `gateways.rs` | the gateways on those links, which are another part of it |
 //! | `cloud_gate.rs` | planned moves and drains wait for the cloud |
 //! | `version_gate.rs` | a node that lacks the cluster's configuration does not serve |
 //! | `adoptions.rs`, `outage.rs`, `rate_limit.rs` | calls on their way to the shards |
@@ -34,8 +36,10 @@ mod defence;
 mod devices;
 mod drain;
 mod driver;
+mod gateways;
 mod group_moves;
 mod groups;
+mod kept_drain;
 mod links;
 mod machine;
 mod outage;

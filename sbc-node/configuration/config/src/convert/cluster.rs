@@ -59,8 +59,10 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
             device: address.device.clone(),
             group: address.group,
             prefer: address.prefer.as_ref().map(|name| name.get_ref().clone()),
+            gateway: address.gateway.as_ref().map(|gateway| *gateway.get_ref()),
         });
     }
+    floating::check_gateways(cx, &raw.address);
     floating::check_preferences(cx, &raw.address);
     floating::check_public_addresses(cx, &raw.address);
     if raw.balance && addresses.is_empty() {

@@ -68,6 +68,8 @@ pub struct FloatingConfig {
     pub group: u32,
     /// The name of the node at which the group should be.
     pub prefer: Option<String>,
+    /// A neighbour that must answer on the device.
+    pub gateway: Option<IpAddr>,
 }
 
 /// The treatment of new calls while the cluster has no quorum.

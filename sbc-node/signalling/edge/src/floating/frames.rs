@@ -18,7 +18,7 @@ pub(super) fn arp_probe(mac: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     arp_from(mac, Ipv4Addr::UNSPECIFIED, ip, 1)
 }
 
-fn arp_from(mac: [u8; 6], sender: Ipv4Addr, target: Ipv4Addr, operation: u8) -> Vec<u8> {
+pub(super) fn arp_from(mac: [u8; 6], sender: Ipv4Addr, target: Ipv4Addr, operation: u8) -> Vec<u8> {
     let mut frame = Vec::with_capacity(42);
     frame.extend(ETHERNET_BROADCAST);
     frame.extend(mac);
@@ -43,11 +43,21 @@ pub(super) fn advertisement(mac: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
 
 /// A neighbour solicitation without a source address, to the solicited-node group (RFC 4862 §5.4.2).
 pub(super) fn solicitation(mac: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
+    solicitation_from(mac, Ipv6Addr::UNSPECIFIED, ip)
+}
+
+/// A neighbour solicitation to the solicited-node group (RFC 4861 §4.3).
+pub(super) fn solicitation_from(mac: [u8; 6], source: Ipv6Addr, ip: Ipv6Addr) -> Vec<u8> {
     const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
     let group = Ipv6Addr::from_bits(SOLICITED_NODES.to_bits() | (ip.to_bits() & 0xff_ffff));
     let mut icmp = vec![135, 0, 0, 0, 0, 0, 0, 0];
     icmp.extend(ip.octets());
-    multicast(mac, Ipv6Addr::UNSPECIFIED, group, icmp)
+    // The option with our link-layer address is forbidden without a source, and required with one.
+    if !source.is_unspecified() {
+        icmp.extend([1, 1]);
+        icmp.extend(mac);
+    }
+    multicast(mac, source, group, icmp)
 }
 
 /// The machine that an ARP packet or a neighbour advertisement names. A switch that answers from its

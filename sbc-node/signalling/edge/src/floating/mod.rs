@@ -8,6 +8,7 @@
 
 mod announce;
 mod frames;
+mod gateway;
 mod netlink;
 mod packet_socket;
 mod permit;
@@ -20,6 +21,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use announce::Announcer;
+pub use gateway::{Gateway, GatewayProbe};
 use netlink::Netlink;
 pub use netlink::remove_all;
 pub use permit::{PERMIT_MARGIN, Permit};

@@ -107,27 +107,32 @@ fn own_macs() -> io::Result<Vec<Mac>> {
 
 /// The frame that asks for an address, and a socket for its answers.
 #[derive(Debug)]
-struct Question {
+pub(super) struct Question {
     socket: Socket,
     frame: Vec<u8>,
 }
 
 impl Question {
     fn open(index: u32, mac: [u8; 6], address: IpAddr) -> io::Result<Question> {
-        let (protocol, frame) = match address {
-            IpAddr::V4(ip) => (ARP, frames::arp_probe(mac, ip)),
-            IpAddr::V6(ip) => (IPV6, frames::solicitation(mac, ip)),
+        let frame = match address {
+            IpAddr::V4(ip) => frames::arp_probe(mac, ip),
+            IpAddr::V6(ip) => frames::solicitation(mac, ip),
         };
+        Question::with_frame(index, address, frame)
+    }
+
+    pub(super) fn with_frame(index: u32, address: IpAddr, frame: Vec<u8>) -> io::Result<Question> {
+        let protocol = if address.is_ipv4() { ARP } else { IPV6 };
         let socket = packet_socket::open(index, Type::RAW, protocol, &filter(address))?;
         Ok(Question { socket, frame })
     }
 
-    fn send(&self) {
+    pub(super) fn send(&self) {
         // A device that is down sends nothing, and no machine is within its reach.
         let _ = self.socket.send(&self.frame);
     }
 
-    fn claimants(&self) -> Vec<Mac> {
+    pub(super) fn claimants(&self) -> Vec<Mac> {
         let next = || {
             let mut frame = [0; 128];
             let length = (&self.socket).read(&mut frame).ok()?;

@@ -85,3 +85,57 @@ fn a_restart_ends_a_suspended_drain() {
     w.run_ms(1_000);
     assert_eq!((w.holder(1), w.state(2)), (Some(2), NodeState::Up));
 }
+
+#[test]
+fn a_drained_node_takes_the_calls_of_a_node_that_stops() {
+    let (mut w, call) = with_drained_standby(Admission::Closed);
+    w.node(1).admission = Admission::Stopping;
+    w.run_ms(200);
+    assert_eq!(w.state(2), NodeState::Up);
+    w.write(1, Command::drain(NodeId(1), false));
+    w.run_ms(1_000);
+    assert_eq!((w.holder(1), w.carriers(call)), (Some(2), vec![2]));
+    assert!(!w.node(2).is_draining, "it takes new calls");
+}
+
+fn cut_off_standby(w: &mut World) {
+    w.node(2).is_cut_off = true;
+    w.run_ms(3_000);
+    assert_eq!(w.state(2), NodeState::Down);
+    w.node(2).is_cut_off = false;
+    w.run_ms(3_000);
+}
+
+#[test]
+fn an_operators_drain_outlasts_a_time_in_which_the_node_is_down() {
+    for admission in [Admission::Open, Admission::Closed] {
+        let (mut w, _) = with_drained_standby(admission);
+        cut_off_standby(&mut w);
+        assert_eq!((w.state(2), w.node(2).is_draining), (NodeState::Drained, true));
+
+        w.node(2).admission = Admission::Open;
+        w.write(1, Command::drain(NodeId(2), true));
+        w.run_ms(200);
+        cut_off_standby(&mut w);
+        assert_eq!(w.state(2), NodeState::Up, "the drain was ended");
+    }
+}
+
+#[test]
+fn a_node_that_was_only_closed_returns_drained() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.node(2).admission = Admission::Closed;
+    cut_off_standby(&mut w);
+    assert_eq!(w.state(2), NodeState::Drained);
+}
+
+#[test]
+fn a_suspended_drain_outlasts_a_time_in_which_the_last_resort_is_down() {
+    let (mut w, _) = with_drained_standby(Admission::Open);
+    kill_active_node(&mut w);
+    cut_off_standby(&mut w);
+    assert_eq!(w.holder(1), Some(2));
+    w.restart(1, ONE);
+    w.run_ms(1_000);
+    assert_eq!((w.holder(1), w.state(2)), (Some(1), NodeState::Drained));
+}

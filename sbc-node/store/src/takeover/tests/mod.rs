@@ -4,6 +4,7 @@
 mod cloud;
 mod conditions;
 mod conflicts;
+mod gateways;
 mod last_resort;
 mod world;
 

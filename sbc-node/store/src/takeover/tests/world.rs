@@ -49,6 +49,7 @@ pub(super) struct Node {
     /// Every event is lost.
     pub(super) is_deaf: bool,
     pub(super) has_carrier: bool,
+    pub(super) reaches_gateway: bool,
     pub(super) admission: Admission,
     pub(super) own_version: OwnVersion,
     pub(super) cloud: Verdict,
@@ -212,6 +213,15 @@ impl World {
         node.machine = Takeover::new(node.id, &node.settings, now);
     }
 
+    /// Gives a node a new machine that checks a gateway.
+    pub(super) fn check_gateway(&mut self, n: usize) {
+        let now = self.now;
+        let node = self.node(n);
+        node.settings.addresses[0].gateway = Some(ip(254));
+        node.machine = Takeover::new(node.id, &node.settings, now);
+        self.give(n, Input::Tick);
+    }
+
     /// Writes a command as node `n`.
     pub(super) fn write(&mut self, n: usize, command: Command) {
         self.log.write(self.nodes[n - 1].id, command);
@@ -359,6 +369,7 @@ impl Node {
             device: "eth0".to_owned(),
             group: *group,
             prefer: Some("n1".to_owned()),
+            gateway: None,
         };
         let settings = Settings {
             addresses: list.iter().map(floating).collect(),
@@ -382,6 +393,7 @@ impl Node {
             is_stopped: false,
             is_deaf: false,
             has_carrier: true,
+            reaches_gateway: true,
             admission: Admission::Open,
             own_version: OwnVersion::Independent,
             cloud: Verdict::default(),
@@ -415,6 +427,9 @@ impl Node {
             Output::Probe(_) => self.probes += 1,
             Output::ReadClaims(placed) if foreign.contains(&placed.address) => {
                 return Some(Input::Claimed(placed.address, Mac([2, 0, 0, 0, 0, 9])));
+            }
+            Output::AskGateway(gateway) => {
+                return Some(Input::Gateway(gateway, self.reaches_gateway));
             }
             Output::EndProbe(_) | Output::ReadClaims(_) | Output::EndClaims(_) => {}
             Output::Device(order) => return Some(Input::Device(self.change_device(now, order))),
