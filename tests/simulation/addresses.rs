@@ -43,9 +43,9 @@ impl World {
     }
 
     /// All machines lose their power and get new addresses. The first one has founded the cluster, and
-    /// has no seeds. Those of the others name all members, or only the first.
+    /// has no seeds. Those of the others name all members, or only the first if no other fault can stop it.
     pub(crate) fn renumber(&mut self) {
-        let named = self.dice.pick(&[1, self.plan.founders]);
+        let named = if self.plan.episodes.len() == 1 { 1 } else { self.plan.founders };
         let seeds: Vec<String> = (0..named).map(new_address).collect();
         for node in 0..self.plan.founders {
             self.cut_power(node);
