@@ -85,6 +85,22 @@ impl Handle {
         receiver.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
+    /// Like [`Handle::propose_within`], but does not retry after the timeout. This is for a write that
+    /// its author may repeat otherwise at another node, and that must not then overwrite the later one.
+    /// A copy that has reached a log may still be committed.
+    pub async fn propose_or_withdraw(
+        &self,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<Committed, ProposeError> {
+        let result = self.propose_within(command.clone(), timeout).await;
+        if matches!(result, Err(ProposeError::Timeout | ProposeError::NoQuorum)) {
+            // If the mailbox is full, the command is retried as others are.
+            self.shared.mailbox.try_input(Input::Withdraw(command.0));
+        }
+        result
+    }
+
     /// Writes `command` from a thread without a runtime. `done` is called exactly once and must
     /// only hand the result over: it runs on the driver's thread, or on this one if the command is
     /// refused at once.

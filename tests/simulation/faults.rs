@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use sbc_cluster::simulated::{LogConnection, Packet};
 use sbc_cluster::{Command, NodeState};
 
 use crate::clock::{ms, now};
 use crate::node::Duty;
 use crate::plan::{Episode, Fault, Victim};
 use crate::process::Process;
-use crate::report::Mark;
+use crate::report::{Kind, Mark};
 use crate::sockets;
 use crate::story::tell;
 use crate::world::{Event, GRACE, World};
@@ -18,6 +19,10 @@ use crate::world::{Event, GRACE, World};
 const COMMAND_WITHIN: Duration = ms(2_000);
 /// An outage of this length leaves a transaction too little of its 32 s.
 const LONG_OUTAGE: Duration = ms(20_000);
+/// The time within which a leader behind a small MTU has given up first the leadership and then its addresses.
+const STEPS_ASIDE_WITHIN: Duration = ms(11_000);
+/// The time after the repair of an MTU within which the stuck connections are replaced.
+const RECONNECTS_WITHIN: Duration = ms(3_000);
 
 /// The faults that are going on.
 #[derive(Default)]
@@ -35,6 +40,9 @@ pub(crate) struct Ailments {
     pub(crate) had_long_outage: bool,
     /// The machines that the operator has ever drained or stopped.
     drained: BTreeSet<usize>,
+    log_connections: BTreeMap<(usize, usize), LogConnection>,
+    /// The time until which a small MTU may keep the cluster from committing.
+    stalls_until: Duration,
 }
 
 impl Ailments {
@@ -47,6 +55,13 @@ impl Ailments {
             Fault::Bridge => (victim, next) == (from, to) || (next, victim) == (from, to),
             _ => false,
         })
+    }
+
+    /// Whether a small MTU costs this packet.
+    pub(crate) fn loses(&mut self, from: usize, to: usize, packet: &Packet) -> bool {
+        let Some(bytes) = packet.size_on_log_connection() else { return false };
+        let has_small_mtu = self.has(from, &[Fault::SmallMtu]) || self.has(to, &[Fault::SmallMtu]);
+        self.log_connections.entry((from, to)).or_default().loses(now(), bytes, has_small_mtu)
     }
 
     /// Whether no packet passes between a machine and the phones.
@@ -73,7 +88,8 @@ impl Ailments {
 impl World {
     /// Whether a majority has been sound for long enough, so that every call must have audio.
     pub(crate) fn must_serve(&self) -> bool {
-        now() >= self.ailments.changed + GRACE && self.has_majority()
+        now() >= self.ailments.changed.max(self.ailments.stalls_until) + GRACE
+            && self.has_majority()
     }
 
     /// Whether a majority is sound, and has a node that can carry the calls.
@@ -82,6 +98,7 @@ impl World {
         let is_sound = |node: &usize| {
             self.running(*node).is_some_and(Process::can_vote)
                 && !self.ailments.has(*node, &cuts)
+                && !self.ailments.has(*node, &[Fault::SmallMtu, Fault::Diverged])
                 && !self.is_behind_broken_link(*node)
                 && !self.has_lost_its_row(*node)
         };
@@ -166,6 +183,9 @@ impl World {
             Fault::Stall | Fault::Full => self.apply_ailments(node),
             Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Bridge | Fault::PortsBlocked => {}
             Fault::Unplug | Fault::SwitchOff => self.apply_carriers(),
+            Fault::SmallMtu => self.ailments.stalls_until = now() + STEPS_ASIDE_WITHIN,
+            Fault::Fork => self.fork_log(node),
+            Fault::Diverged => {}
             Fault::Terminate => self.operate(node, Process::terminate),
             Fault::Drain => self.operate(node, |process| {
                 submit(process, Command::drain(process.handle().id(), false));
@@ -208,6 +228,29 @@ impl World {
         }
     }
 
+    /// The other branch may be shorter or longer than the majority's, and may reuse its next term.
+    fn fork_log(&mut self, node: usize) {
+        let clock_ms = self.running(node).map_or(0, |it| it.handle().read(|it| it.clock_ms()));
+        self.cut_power(node);
+        let (terms, entries) = (self.dice.pick(&[1, 1, 2, 9]), self.dice.pick(&[2, 20, 300]));
+        self.nodes[node].volume_mut().fork(terms, entries, clock_ms);
+    }
+
+    /// Checks that a diverged node has never had a lease, and that all members know of the fork.
+    fn replace_diverged(&mut self, node: usize) {
+        if self.running(node).is_none_or(|process| process.handle().has_had_lease()) {
+            self.report.violation(Kind::ForkUnnoticed, None, "a diverged node has had a lease");
+        }
+        let sees_fork = |node| self.running(node).is_some_and(|it| it.member().sees_fork());
+        if self.members().all(sees_fork) {
+            self.report.mark(Mark::ForkNoticed);
+        } else {
+            self.report.violation(Kind::ForkUnnoticed, None, "a member knows of no fork");
+        }
+        self.kill(node);
+        self.nodes[node].lose_data();
+    }
+
     /// The length of an outage is known only if most clocks are right. So a run with an outage steps the
     /// clock that is already wrong, if it has one.
     fn step_clock(&mut self, victim: usize) {
@@ -233,6 +276,15 @@ impl World {
         self.ailments.changed = now();
         if fault == Fault::LongBlackout {
             self.end_outage();
+        }
+        if fault == Fault::SmallMtu {
+            if now() > self.ailments.stalls_until + GRACE {
+                self.report.mark(Mark::ServesDespiteSmallMtu);
+            }
+            self.ailments.stalls_until = now() + RECONNECTS_WITHIN;
+        }
+        if fault == Fault::Diverged {
+            self.replace_diverged(node);
         }
         self.apply_carriers();
         self.apply_ailments(node);

@@ -63,7 +63,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, CARRIER_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
+use plan::{Bug, CARRIER_SEEDS, CENTRE_SEEDS, LOG_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
@@ -74,6 +74,7 @@ const USUAL_QUEUE_SEEDS: u64 = 16;
 const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
 const USUAL_CARRIER_SEEDS: u64 = 24;
+const USUAL_LOG_SEEDS: u64 = 20;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -208,6 +209,18 @@ fn calls_survive_faults_of_links_and_no_node_stays_drained() {
     let marks = play_without_violations(CARRIER_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
     if count >= USUAL_CARRIER_SEEDS {
         assert_reached(&marks, &Mark::OF_CARRIERS);
+    }
+}
+
+#[test]
+fn calls_survive_a_small_mtu_and_a_forked_log() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_LOG_SEEDS);
+    let marks = play_without_violations(LOG_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_LOG_SEEDS {
+        assert_reached(&marks, &Mark::OF_LOGS);
     }
 }
 

@@ -238,6 +238,10 @@ impl Node {
         self.volume = None;
     }
 
+    pub(crate) fn volume_mut(&mut self) -> &mut Volume {
+        self.volume.as_mut().expect("it has data, and no process runs")
+    }
+
     /// Whether a node that does not run has to join again, because it got no state in time.
     pub(crate) fn has_lapsed(&self) -> bool {
         self.enter();

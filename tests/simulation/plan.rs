@@ -28,6 +28,8 @@ const BRIEF_MAX: Duration = ms(2_000);
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
 /// The seeds from this one on have floating addresses, and devices that lose their carrier.
 pub(crate) const CARRIER_SEEDS: u64 = 4_000_000_000;
+/// The seeds from this one on have floating addresses, and a small MTU or a forked log as their only fault.
+pub(crate) const LOG_SEEDS: u64 = 5_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -54,6 +56,13 @@ pub(crate) enum Fault {
     /// No port of any machine forwards, neither to the phones nor to the other nodes. This outlasts a
     /// [`SwitchOff`] if one switch serves all links, and its spanning tree is slow.
     PortsBlocked,
+    /// The node's links to the other nodes lose large packets.
+    SmallMtu,
+    /// The machine is switched off with a later state, which the others have lost by a restore from
+    /// backups. The cure starts it.
+    Fork,
+    /// The machine runs after a [`Fork`]. As the cure, the operator lets it join as a new node.
+    Diverged,
     /// SIGTERM. The cure starts the node again.
     Terminate,
     Drain,
@@ -111,7 +120,7 @@ impl Fault {
         self.strikes_all()
             || matches!(
                 self,
-                Kill | Terminate | Full | Damage | Wipe | Absence | Remove | WrongYear
+                Kill | Terminate | Full | Damage | Wipe | Absence | Remove | WrongYear | Fork
             )
     }
 
@@ -309,6 +318,21 @@ impl Script<'_> {
         }
     }
 
+    /// Adds a small MTU, which may end before the cluster reacts, or a fork of the log.
+    fn add_fault_of_log(&mut self, founders: usize) {
+        let machine = Victim::Machine(self.dice.index(founders));
+        if self.dice.percent(50) {
+            let victim = self.dice.pick(&[Victim::Leader, Victim::Holder, machine]);
+            let lasts = self.dice.ms(1_000..18_000);
+            return self.add(SmallMtu, victim, lasts);
+        }
+        let (begins, off_for) = (self.next, self.dice.ms(2_500..4_000));
+        self.add(Fork, machine, off_for);
+        self.next = begins + off_for;
+        let runs_for = self.dice.ms(3_000..6_000);
+        self.add(Diverged, machine, runs_for);
+    }
+
     /// Its episode outlasts every transaction of the phones.
     fn add_outage(&mut self) -> Outage {
         self.add(LongBlackout, Victim::Leader, TIMEOUT + ms(3_000));
@@ -343,7 +367,8 @@ impl Script<'_> {
 impl Plan {
     pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
-            CARRIER_SEEDS.. => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
+            LOG_SEEDS.. => (8, &[0], &[3, 3, 3, 4, 5]),
+            CARRIER_SEEDS..LOG_SEEDS => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
             ..ROUGH_SEEDS | PREPAID_SEEDS..CARRIER_SEEDS => {
                 (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5])
             }
@@ -352,10 +377,10 @@ impl Plan {
             CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
         };
         let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
-        let loses_carrier = seed >= CARRIER_SEEDS;
+        let has_own_fault = seed >= CARRIER_SEEDS;
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
-            12..24 if !loses_carrier => Failover::Reinvite,
+            12..24 if !has_own_fault => Failover::Reinvite,
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
@@ -369,13 +394,15 @@ impl Plan {
         let (next, count) = (first_after + dice.ms(700..1_700), dice.pick(counts));
         let mut script = Script { dice, has_witness, episodes: Vec::new(), next };
         // Callers know only the addresses of the founders, unless those float.
-        let rotates = floats && !is_brief && !loses_carrier && script.dice.percent(10);
+        let rotates = floats && !is_brief && !has_own_fault && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
-        let wants_outage = agents == 0 && !loses_carrier && script.dice.percent(10);
-        if loses_carrier {
+        let wants_outage = agents == 0 && !has_own_fault && script.dice.percent(10);
+        if seed >= LOG_SEEDS {
+            script.add_fault_of_log(founders);
+        } else if has_own_fault {
             script.add_loss_of_carrier();
         }
-        let others = if loses_carrier { script.episodes.len() } else { 0 };
+        let others = if has_own_fault { script.episodes.len() } else { 0 };
         script.add_faults(others + count - usize::from(wants_outage));
         let outage =
             (wants_outage && LongBlackout.fits(&script.episodes)).then(|| script.add_outage());
@@ -411,7 +438,7 @@ impl Plan {
             loss_percent: if floats { dice.pick(&[0, 0, 3]) } else { 0 },
             calls,
             // The simulated TCP cannot lose the segments of a machine without a link.
-            has_connections: floats && !loses_carrier && dice.percent(20),
+            has_connections: floats && !has_own_fault && dice.percent(20),
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
             cast: Cast::default(),

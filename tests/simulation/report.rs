@@ -28,6 +28,8 @@ pub(crate) enum Kind {
     /// A planned move has lost a ringing call.
     RingingLost,
     TwoHolders,
+    /// A node with a diverged log gets a lease, or a member does not learn of the fork.
+    ForkUnnoticed,
     NoCdr,
     TwoCdrs,
     WrongDuration,
@@ -119,6 +121,9 @@ pub(crate) enum Mark {
     /// A call has audio after a takeover in a cluster of two nodes and a witness.
     TakeoverWithNearWitness,
     TakeoverWithFarWitness,
+    ForkNoticed,
+    /// A small MTU has lasted until the cluster had to serve again.
+    ServesDespiteSmallMtu,
     WitnessLeads,
     WitnessHandsBack,
     /// A node with a wrong wall clock has the right time of day.
@@ -161,6 +166,8 @@ pub(crate) enum Mark {
 impl Mark {
     pub(crate) const OF_CARRIERS: [Mark; 3] =
         [Mark::AutomaticDrain, Mark::AudioAfterTakeover, Mark::NoMajority];
+    pub(crate) const OF_LOGS: [Mark; 3] =
+        [Mark::ForkNoticed, Mark::ServesDespiteSmallMtu, Mark::AudioAfterTakeover];
     pub(crate) const OF_PREPAID: [Mark; 3] =
         [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
     pub(crate) const OF_QUEUES: [Mark; 3] =

@@ -327,6 +327,7 @@ impl World {
         for (to, packet) in turn.packets {
             if let Some(other) =
                 self.node_with(to).filter(|other| !self.ailments.is_cut(node, *other))
+                && !self.ailments.loses(node, other, &packet)
             {
                 let is_far = self.nodes[node].is_witness || self.nodes[other].is_witness;
                 let latency = if is_far { self.plan.witness_latency } else { Duration::ZERO };

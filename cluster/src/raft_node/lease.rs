@@ -165,7 +165,7 @@ pub(super) const SLACK_MAX: Duration = Duration::from_millis(250);
 pub(super) const LAPSED: Duration = Duration::from_secs(2);
 /// A node that has applied nothing for this long is cut off from the log, not merely lagging: the
 /// leader appends a clock entry every second.
-const STALLED: Duration = Duration::from_secs(5);
+pub(super) const STALLED: Duration = Duration::from_secs(5);
 
 pub(super) struct Lease {
     cell: LeaseCell,
@@ -319,9 +319,10 @@ impl RaftNode {
         let seq = self.lease.next_seq;
         self.lease.next_seq += 1;
         let lapsed = self.now.saturating_sub(self.lease.until()) > LAPSED;
+        let is_applying = self.now.saturating_sub(self.applied_at) < STALLED;
         let renews = self.now < self.lease.until()
             && self.lease.resumed
-            && self.now.saturating_sub(self.applied_at) < STALLED;
+            && (is_applying || self.awaits_link_verdict());
         // A fence closes at a fixed time after the request, however late the confirmation is.
         let short = self.has_short_handover();
         let slack = if short { Duration::ZERO } else { self.lease.slack() };
@@ -376,7 +377,7 @@ impl RaftNode {
             return true;
         }
         let request = LeaseRequest::unpack(word);
-        if !self.admit_run(node, boot) {
+        if !self.admit_run(node, boot) || self.withholds_lease(node) {
             return false;
         }
         if self.leadership.is_declared_down(node) || !self.still_grants(node, request.lapsed) {

@@ -82,6 +82,10 @@ impl MirrorLog {
         Some(self.entries.get(self.offset(index)?)?.term)
     }
 
+    pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
+        self.entries.get(self.offset(index)?)
+    }
+
     fn offset(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.before.0 + 1)?).ok()
     }

@@ -16,6 +16,9 @@
 //! - `handover.rs`: the hand-over delay of each node
 //! - `death.rs`: a takeover and an election without delay, when a guardian reports a death
 //! - `outdated.rs`: detects a disk that was set back to an earlier state
+//! - `history.rs`, `divergence.rs`: detect members whose committed logs differ, and keep them apart
+//! - `stall.rs`: handles links that lose large messages
+//! - `peer_stamp.rs`: the stamp and the questions that those two need
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
 //! - `conditions.rs`: the nodes' reports of their condition, and the drains that follow from them
@@ -31,27 +34,32 @@ mod commit_index;
 mod conditions;
 mod death;
 mod disk;
+mod divergence;
 mod earlier_leases;
 mod feed;
 mod fence;
 mod gather;
 mod handover;
+mod history;
 mod late_binding;
 mod leadership;
 mod lease;
 mod log;
 mod missed_time;
 mod outdated;
+mod peer_stamp;
 mod ready;
 mod renewal;
 mod session;
+mod stall;
+mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
 mod urgent;
 mod witness;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,6 +78,7 @@ pub(crate) use handover::DEFAULT_HANDOVER;
 pub(crate) use leadership::REMOVAL_NOTICE;
 pub(crate) use lease::LeaseCell;
 pub(crate) use session::ReplyId;
+pub use status::RaftNodeStatus;
 pub(crate) use urgent::is_urgent;
 
 use death::Deaths;
@@ -80,6 +89,7 @@ use fence::Fence;
 pub(crate) use gather::BATCHES_FROM;
 use gather::Gather;
 use handover::Handovers;
+use history::History;
 use leadership::Leadership;
 use lease::Lease;
 use log::MirrorLog;
@@ -177,6 +187,8 @@ pub(crate) enum Input {
         command: pb::Command,
         timeout: Duration,
     },
+    /// Stop retrying this command, whose author was told that it has timed out.
+    Withdraw(pb::Command),
     TransferLeader(NodeId),
     TakeSnapshot,
 }
@@ -278,6 +290,9 @@ pub(crate) struct RaftNode {
     /// a node.
     owners_since: u64,
     lookahead: renewal::Lookahead,
+    history: History,
+    divergence: divergence::Divergence,
+    stalls: stall::Stalls,
     /// Whether more committed entries are waiting than one batch applies.
     is_behind: bool,
     now: Time,
@@ -369,6 +384,7 @@ impl RaftNode {
         // Everything in a snapshot was committed.
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(recovered.snapshot.term);
+        let history = History::at(&recovered.snapshot);
         let log = MirrorLog::new(recovered.snapshot, hard_state, recovered.entries);
         let mut tables = recovered.tables;
         tables.read_up_to(config.format);
@@ -403,6 +419,9 @@ impl RaftNode {
             applied_at: now,
             owners_since: applied,
             lookahead: renewal::Lookahead::default(),
+            history,
+            divergence: divergence::Divergence::default(),
+            stalls: stall::Stalls::default(),
             is_behind: false,
             now,
             outputs: VecDeque::new(),
@@ -489,6 +508,7 @@ impl RaftNode {
             Input::Unreachable(peer) => self.raft.report_unreachable(peer.0),
             Input::Death(notice) => self.note_death(notice),
             Input::Propose { id, command, timeout } => self.propose(id, command, timeout),
+            Input::Withdraw(command) => self.withdraw(&command),
             Input::TransferLeader(to) => self.raft.transfer_leader(to.0),
             Input::TakeSnapshot => self.take_snapshot(),
         }
@@ -557,6 +577,8 @@ impl RaftNode {
         }
         if ticks > 0 {
             self.check_disk();
+            self.watch_progress();
+            self.repeat_comparisons();
             self.end_pause();
             self.renew_lease();
             self.announce_format();
@@ -592,9 +614,12 @@ impl RaftNode {
             self.counters.malformed += 1;
             return Ok(());
         }
+        if !self.screen_message(from, &message, bytes) {
+            return Ok(());
+        }
         self.check_heartbeat(&message)?;
         self.read_stamp(&message, bytes);
-        // raft-rs would keep the stamp, and send it on with a message that it forwards.
+        // raft-rs would keep the stamps, and send them on with a message that it forwards.
         message.unknown_fields = protobuf::UnknownFields::new();
         self.step_message(from, message);
         Ok(())
@@ -715,56 +740,4 @@ impl RaftNode {
     pub(crate) fn counters(&self) -> Counters {
         self.counters
     }
-
-    pub(crate) fn progress(&self) -> RaftNodeStatus {
-        let raft = &self.raft.raft;
-        let mut peers = BTreeMap::new();
-        if self.is_leader() {
-            for (id, progress) in raft.prs().iter() {
-                peers.insert(NodeId(*id), (progress.matched, progress.recent_active));
-            }
-        }
-        RaftNodeStatus {
-            id: self.config.id,
-            term: raft.term,
-            leader: self.leader,
-            is_leader: self.is_leader(),
-            committed: raft.raft_log.committed,
-            applied: self.applied,
-            last: raft.raft_log.last_index(),
-            snapshot: self.raft.store().snapshot_index(),
-            log_bytes: self.raft.store().bytes(),
-            voters: self.conf.voters.iter().map(|id| NodeId(*id)).collect(),
-            learners: self.conf.learners.iter().map(|id| NodeId(*id)).collect(),
-            leaving: self.leaving(),
-            peers,
-            pending: self.session.len(),
-            done_seq: self.session.done_seq(),
-        }
-    }
-}
-
-/// State of the Raft node, for operators.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftNodeStatus {
-    pub id: NodeId,
-    pub term: u64,
-    pub leader: Option<NodeId>,
-    pub is_leader: bool,
-    pub committed: u64,
-    pub applied: u64,
-    pub last: u64,
-    pub snapshot: u64,
-    pub log_bytes: u64,
-    pub voters: BTreeSet<NodeId>,
-    pub learners: BTreeSet<NodeId>,
-    /// Removed from the nodes table, but still counted in majorities.
-    pub leaving: BTreeSet<NodeId>,
-    /// On a leader: the index up to which each peer's log matches, and whether the peer answered
-    /// recently.
-    pub peers: BTreeMap<NodeId, (u64, bool)>,
-    /// Proposals of this node that are not applied yet.
-    pub pending: usize,
-    /// The sequence number of this node's last proposal that is applied.
-    pub done_seq: u64,
 }

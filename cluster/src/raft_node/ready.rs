@@ -12,6 +12,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Ready, StateRole};
 
+use super::history::History;
 use super::{LOG_PER_SNAPSHOT, Output, Persist, RaftNode, RaftNodeError, Unpersisted};
 use crate::event::Event;
 use crate::state::{Applied, Effect, Position};
@@ -55,6 +56,10 @@ impl RaftNode {
 
     fn send(&mut self, messages: Vec<Message>) {
         for mut message in messages {
+            let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
+            if is_pre_vote && self.stalls.abstains(self.now) {
+                continue;
+            }
             self.add_age_to_vote(&mut message);
             self.add_notice_to_pre_vote(&mut message);
             self.complete_lease_answer(&mut message);
@@ -67,7 +72,9 @@ impl RaftNode {
     pub(super) fn transmit(&mut self, message: &Message) {
         let Ok(mut bytes) = message.write_to_bytes() else { return };
         self.stamp(message, &mut bytes);
-        let (to, bytes) = (NodeId(message.to), bytes.into());
+        let to = NodeId(message.to);
+        self.add_peer_stamp(to, &mut bytes);
+        let bytes = bytes.into();
         self.outputs.push_back(if message.get_msg_type() == MessageType::MsgSnapshot {
             let index = message.get_snapshot().get_metadata().index;
             Output::SendSnapshot { to, message: bytes, index }
@@ -87,6 +94,7 @@ impl RaftNode {
         self.raft.mut_store().install(position.clone());
         self.installing = Some(ready.number());
         let seen = self.seen_index();
+        self.history = History::at(&position);
         self.conf = position.conf;
         self.applied = position.index;
         self.owners_since = position.index;
@@ -196,6 +204,7 @@ impl RaftNode {
                 index,
                 term: ready.snapshot().get_metadata().term,
                 conf: ready.snapshot().get_metadata().get_conf_state().clone(),
+                ..Position::default()
             });
             self.disk.requested(ready.number());
             self.write(Persist {
@@ -285,10 +294,15 @@ impl RaftNode {
                     break;
                 }
                 self.applied = entry.index;
+                self.history.note_term(entry.index, entry.term);
                 match entry.get_entry_type() {
                     EntryType::EntryNormal if entry.data.is_empty() => {}
                     EntryType::EntryNormal => {
-                        results.extend(tables.apply(entry.index, entry.data)?);
+                        let clock_ms = tables.clock_ms();
+                        results.extend(tables.apply(entry.index, entry.data.clone())?);
+                        if tables.clock_ms() != clock_ms {
+                            self.history.note_clock(&entry);
+                        }
                     }
                     EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                         self.apply_conf_change(&entry);
@@ -438,6 +452,7 @@ impl RaftNode {
             self.leader = leader;
             self.term = term;
             self.session.resend_all();
+            self.stalls.note_new_leader(self.now);
             if changed {
                 self.event(Event::LeaderChanged { leader, term });
             }
@@ -473,7 +488,8 @@ impl RaftNode {
         let Some(term) = self.raft.store().term_of(self.applied) else {
             return;
         };
-        let position = Position { index: self.applied, term, conf: self.conf.clone() };
+        let terms = self.history.terms();
+        let position = Position { index: self.applied, term, conf: self.conf.clone(), terms };
         let rows = self.tables.read().freeze();
         self.taking_snapshot = true;
         self.outputs.push_back(Output::TakeSnapshot { rows, position });

@@ -398,6 +398,14 @@ impl RaftNode {
         }
     }
 
+    /// Stops retrying the copies of a command that have timed out.
+    pub(super) fn withdraw(&mut self, command: &pb::Command) {
+        let is_copy = |_, it: &Pending| it.reply.is_none() && it.command == *command;
+        if !self.session.remove_where(is_copy).is_empty() {
+            self.session.resend_all();
+        }
+    }
+
     /// Whether the stalled proposals are in this leader's log and not applied yet. They cannot be lost there,
     /// and copies would only add to the load that delays them.
     fn awaits_own_log(&mut self) -> bool {

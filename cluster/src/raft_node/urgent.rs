@@ -4,6 +4,7 @@
 use raft::eraftpb::MessageType;
 
 use super::Input;
+use super::peer_stamp::{LINK_PROBE, LOG_COMPARISON};
 
 /// The tag of a Raft message's first field, its type.
 const TYPE: u8 = 0x08;
@@ -22,6 +23,7 @@ pub(crate) fn is_urgent(message: &[u8]) -> bool {
         MessageType::MsgRequestVoteResponse,
         MessageType::MsgTransferLeader,
         MessageType::MsgTimeoutNow,
+        LOG_COMPARISON,
     ]
     .into_iter()
     .any(|urgent| urgent as u8 == kind)
@@ -30,7 +32,11 @@ pub(crate) fn is_urgent(message: &[u8]) -> bool {
 impl Input {
     pub(crate) fn is_urgent(&self) -> bool {
         match self {
-            Input::Message { bytes, .. } => is_urgent(bytes),
+            // A probe travels with the entries. It must not wait for them here too, or an overloaded
+            // node would look like a broken link.
+            Input::Message { bytes, .. } => {
+                is_urgent(bytes) || bytes.starts_with(&[TYPE, LINK_PROBE as u8])
+            }
             other => matches!(other, Input::Death(_)),
         }
     }

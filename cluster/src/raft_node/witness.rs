@@ -114,7 +114,8 @@ impl RaftNode {
         let heir = {
             let tables = self.tables.read();
             let fit = tables.nodes().filter(|(id, node)| {
-                node.state.is_live() && self.conf.voters.contains(&id.0) && self.caught_up(*id)
+                let is_in_step = self.caught_up(*id) && !self.stalls.is_peer_stalled(*id);
+                node.state.is_live() && self.conf.voters.contains(&id.0) && is_in_step
             });
             // A node that drains is about to stop. No write passes until the heir has the whole log.
             let matched = |id: NodeId| self.raft.raft.prs().get(id.0).map(|peer| peer.matched);

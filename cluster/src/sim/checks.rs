@@ -56,6 +56,9 @@ impl World {
     }
 
     pub(super) fn check_digest(&mut self, id: NodeId) -> Result<(), String> {
+        if self.diverged.contains(&id) {
+            return Ok(());
+        }
         let Some(core) = &self.host(id).core else {
             return Ok(());
         };

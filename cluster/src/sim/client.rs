@@ -36,6 +36,9 @@ impl World {
         if let Some((address, group)) = self.record.undeclared_address() {
             return self.propose(id, Command::put_address(address, group, None), None).map(drop);
         }
+        if self.has_large_writes && self.chance.percent(5) {
+            return self.write_large(id);
+        }
         if self.chance.percent(5) {
             let name = [b"sub/", &[self.chance.below(20).to_le_bytes()[0]][..]].concat();
             let ttl = Duration::from_millis(self.chance.range(100, 5_000));

@@ -17,6 +17,13 @@ impl World {
         self.faults += 1;
         let ids = self.ids();
         let victim = self.chance.pick(&ids);
+        if self.has_large_writes && self.chance.percent(70) {
+            // A small MTU needs several quiet seconds to show.
+            if self.narrow_links.is_empty() || self.chance.percent(15) {
+                self.change_mtu(victim);
+            }
+            return Ok(());
+        }
         if self.has_guardians && self.chance.percent(40) {
             let leader = self.leader().filter(|_| self.chance.percent(50));
             self.kill_process(leader.unwrap_or(victim));
@@ -71,6 +78,7 @@ impl World {
     pub(super) fn heal(&mut self) {
         self.side.clear();
         self.one_way.clear();
+        self.narrow_links.clear();
         self.loss_percent = 0;
         for id in self.ids() {
             self.host(id).sync_ms_max = SYNC_MS;

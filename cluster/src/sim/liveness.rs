@@ -102,7 +102,7 @@ impl World {
 
     /// Runs for some time after a fault, and returns what it cost. `holder` had the first address.
     /// Only writes on the nodes that `counts` selects are considered for [`Cost::slow`].
-    fn cost_of(
+    pub(super) fn cost_of(
         &mut self,
         time: Duration,
         holder: NodeId,

@@ -27,6 +27,8 @@
 //! - `witness.rs`: clusters with a witness
 //! - `record.rs`, `checks.rs`: the record of a run, and the invariants
 //! - `accidents.rs`: disks that are set back, different leases, late writes of bindings
+//! - `restored.rs`: a majority that is restored from backups, and forks the log
+//! - `small_mtu.rs`: links that lose large packets
 //! - `delays.rs`: short and mixed hand-over delays
 //! - `liveness.rs`: the permitted cost of a single fault
 
@@ -45,6 +47,8 @@ mod liveness;
 mod operations;
 mod operator;
 mod record;
+mod restored;
+mod small_mtu;
 mod witness;
 mod world;
 
@@ -133,6 +137,7 @@ fn run(seed: u64, plant: Plant) -> Result<World, String> {
             ..witness::WITNESS_SEEDS => (seed >= GUARDED_SEEDS, seed >= absence::ABSENT_SEEDS),
             witness::WITNESS_SEEDS.. => (seed.is_multiple_of(2), seed % 7 == 1),
         };
+        world.has_large_writes = seed >= small_mtu::MTU_SEEDS;
         if is_absent {
             world.absent = Some(NodeId(1 + seed / 3 % nodes));
         }

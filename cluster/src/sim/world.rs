@@ -11,10 +11,12 @@ use super::disk::{CLUSTER, Disk};
 use super::kernel::Kernel;
 use super::operator::Operator;
 use super::record::Record;
+use super::small_mtu::MTU_SEEDS;
 use super::witness::{FAR_MS, WITNESS_SEEDS};
 use super::{Chance, Plant};
 use crate::config::Timing;
 use crate::raft_node::{Input, Output, RaftNode, RaftNodeConfig, RaftNodeError, is_urgent};
+use crate::simulated::LogConnection;
 use crate::state::{BATCHES, FORMAT_VERSION, Node, Position, Tables};
 use crate::types::{DialogKey, NodeId};
 
@@ -124,6 +126,13 @@ pub(super) struct World {
     pub(super) side: BTreeSet<NodeId>,
     /// Links that lose everything in one direction, from the first node to the second.
     pub(super) one_way: BTreeSet<(NodeId, NodeId)>,
+    /// Links that lose large packets, from the first node to the second.
+    pub(super) narrow_links: BTreeSet<(NodeId, NodeId)>,
+    log_connections: BTreeMap<(NodeId, NodeId), LogConnection>,
+    /// Some writes are larger than a small MTU, and the random faults include such an MTU.
+    pub(super) has_large_writes: bool,
+    /// The members that a restored majority has left behind.
+    pub(super) diverged: BTreeSet<NodeId>,
     pub(super) loss_percent: u64,
     /// The minimum delay of every message.
     pub(super) link_ms: u64,
@@ -144,7 +153,8 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, nodes: u64, plant: Plant) -> Self {
-        let witness = (seed >= WITNESS_SEEDS).then_some(NodeId(1 + seed / 6 % nodes));
+        let has_witness = seed >= WITNESS_SEEDS && (seed < MTU_SEEDS || seed % 4 < 2);
+        let witness = has_witness.then_some(NodeId(1 + seed / 6 % nodes));
         let mut chance = Chance(seed ^ 0x5bc5_bc5b);
         let ids: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
         // In every fourth run the cluster begins with the former release and is updated meanwhile.
@@ -169,6 +179,10 @@ impl World {
             arrives: BTreeMap::new(),
             side: BTreeSet::new(),
             one_way: BTreeSet::new(),
+            narrow_links: BTreeSet::new(),
+            log_connections: BTreeMap::new(),
+            has_large_writes: false,
+            diverged: BTreeSet::new(),
             loss_percent: chance.below(6),
             batches_from: if seed % 7 < 3 { 2 } else { crate::raft_node::BATCHES_FROM },
             // In every fifth run the links are slow.
@@ -471,6 +485,7 @@ impl World {
         }
         self.drain(id)?;
         self.check_digest(id)?;
+        self.check_divergence(id)?;
         self.check_bounds(id)?;
         self.check_leader(id)?;
         self.check_witness(id)?;
@@ -571,6 +586,11 @@ impl World {
     }
 
     fn transmit(&mut self, from: NodeId, to: NodeId, bytes: Bytes) {
+        let has_small_mtu = self.narrow_links.contains(&(from, to));
+        let connection = self.log_connections.entry((from, to)).or_default();
+        if !is_urgent(&bytes) && connection.loses(self.now, bytes.len(), has_small_mtu) {
+            return;
+        }
         let copies = if self.chance.percent(2) { 2 } else { 1 };
         for _ in 0..copies {
             if self.cut(from, to) || self.chance.percent(self.loss_percent) {
@@ -604,7 +624,8 @@ impl World {
     ) -> Result<(), String> {
         let ms = self.chance.range(20, 400);
         let file = self.host(from).disk.snapshots.get(&index).cloned();
-        let lost = self.cut(from, to) || self.chance.percent(20);
+        let is_narrow = self.narrow_links.contains(&(from, to));
+        let lost = self.cut(from, to) || is_narrow || self.chance.percent(20);
         let ok = match file {
             Some(file) if !lost && self.hosts.get(&to).is_some_and(|h| h.core.is_some()) => {
                 let reads = self.host(to).format;

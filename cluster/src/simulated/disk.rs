@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState};
 
 use crate::raft_node::{Persist, Recovered};
@@ -107,6 +108,19 @@ impl Disk {
             cached: VecDeque::new(),
             snapshots: self.snapshots.clone(),
             boot: self.boot,
+        }
+    }
+
+    /// Replaces the entries that are not committed by committed ones of a later term.
+    pub(crate) fn commit_alone(&mut self, terms: u64, data: impl Iterator<Item = Bytes>) {
+        let Durable { snapshot, hard_state, entries } = &mut self.durable;
+        hard_state.term += terms;
+        hard_state.commit = hard_state.commit.max(*snapshot);
+        entries.split_off(&(hard_state.commit + 1));
+        for data in data {
+            hard_state.commit += 1;
+            let (index, term) = (hard_state.commit, hard_state.term);
+            entries.insert(index, Entry { index, term, data, ..Entry::default() });
         }
     }
 

@@ -7,6 +7,7 @@
 
 mod channel;
 pub(crate) mod disk;
+mod mtu;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use bytes::Bytes;
 use channel::{Channel, Greeting, Rebuff};
 use disk::{CLUSTER, Disk};
+pub use mtu::LogConnection;
 use parking_lot::Mutex;
 use sbc_proto::cluster::v1::command::Op;
 use sbc_proto::cluster::v1::{self as pb, DeathNotice};
@@ -32,7 +34,9 @@ use crate::driver::DISK_RETRY;
 use crate::event::Event;
 use crate::handle::{Handle, Shared};
 use crate::mailbox::{Inbox, Mailbox, Message, Reply};
-use crate::raft_node::{Input, LeaseCell, Output, ProposeError, RaftNode, ReplyId, Time};
+use crate::raft_node::{
+    Input, LeaseCell, Output, ProposeError, RaftNode, ReplyId, Time, is_urgent,
+};
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
 use crate::types::{CommandResult, NodeId, Table};
 
@@ -110,6 +114,18 @@ impl Volume {
         self.id
     }
 
+    /// Gives the disk the end of a branch that the other members have lost by a restore: `entries` more
+    /// committed entries, in a term that is `terms` later. They continue the cluster's clock from `clock_ms`.
+    pub fn fork(&mut self, terms: u64, entries: u64, clock_ms: u64) {
+        let clock = |number| {
+            let clock = pb::Clock { now_ms: clock_ms + number, wall_clocks: None };
+            let command = Some(pb::Command { op: Some(Op::Clock(clock)) });
+            let proposal = pb::Proposal { version: FORMAT_VERSION, command, ..Default::default() };
+            prost::Message::encode_to_vec(&proposal).into()
+        };
+        self.disk.commit_alone(terms, (1..=entries).map(clock));
+    }
+
     /// Whether its certificate has ended before it got the cluster's state. A start then joins again.
     pub fn has_lapsed(&self) -> bool {
         !self.disk.has_state() && self.certificate.has_ended()
@@ -120,6 +136,18 @@ impl Volume {
 pub struct Packet {
     greeting: Greeting,
     content: Content,
+}
+
+impl Packet {
+    /// Its size, if it travels with the entries of the log.
+    pub fn size_on_log_connection(&self) -> Option<usize> {
+        match &self.content {
+            Content::Raft(bytes) if is_urgent(bytes) => None,
+            Content::Raft(bytes) | Content::Relayed(bytes) => Some(bytes.len()),
+            Content::Snapshot { file, .. } => Some(file.len()),
+            Content::Death(_) | Content::Keepalive | Content::Refusal(_) => None,
+        }
+    }
 }
 
 enum Content {
@@ -250,6 +278,11 @@ impl Member {
     /// Whether the node would raise the alarm about its certificate.
     pub fn has_certificate_fault(&self) -> bool {
         !self.channel.faults.list(self.handle.lease_valid()).is_empty()
+    }
+
+    /// Whether the member has found that a peer's log has diverged from its own.
+    pub fn sees_fork(&self) -> bool {
+        !self.core.progress().diverged.is_empty()
     }
 
     pub fn term(&self) -> u64 {

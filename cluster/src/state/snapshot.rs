@@ -30,6 +30,8 @@ pub(crate) struct Position {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) conf: raft::eraftpb::ConfState,
+    /// The terms of the entries up to `index` (`raft_node/history.rs`).
+    pub(crate) terms: Vec<pb::TermSpan>,
 }
 
 impl Position {
@@ -336,6 +338,7 @@ fn header(rows: &Rows, at: &Position) -> pb::SnapshotHeader {
         version: rows.format(),
         index: at.index,
         term: at.term,
+        terms: at.terms.clone(),
         voters: at.conf.voters.clone(),
         learners: at.conf.learners.clone(),
         voters_outgoing: at.conf.voters_outgoing.clone(),
@@ -355,6 +358,7 @@ fn position(header: pb::SnapshotHeader) -> Position {
     Position {
         index: header.index,
         term: header.term,
+        terms: header.terms,
         conf: raft::eraftpb::ConfState {
             voters: header.voters,
             learners: header.learners,

@@ -59,6 +59,10 @@ kinds! {
     ///
     /// - `no quorum` …: no majority confirms this node; after a start, it enters the log and
     ///   `sbcctl alarms` only if it lasts 45 s
+    /// - `log diverged:` …: the other members have gone on from
+    ///   [an earlier state](membership.md#clones-and-snapshots-of-machines)
+    /// - `no commits:` …: the node has a lease, but the log has
+    ///   [not advanced](failover.md#large-packets-are-lost) for 5 s
     /// - `disk of DIRECTORY:` …: the [disk](failover.md#a-disk-fails) of the cluster's log is full,
     ///   fails or hangs
     Quorum = "quorum", "SbcNoQuorum";
@@ -130,6 +134,10 @@ kinds! {
     /// Another node of the cluster is down.
     ///
     /// - `node NAME: is down`, `cannot be reached`: another node of the cluster is lost
+    /// - `node NAME: its log has diverged` …: it has
+    ///   [other writes](membership.md#clones-and-snapshots-of-machines) than the majority
+    /// - `node NAME: heartbeats pass` …: its link to this node
+    ///   [loses large packets](failover.md#large-packets-are-lost)
     /// - `node NAME: has started again after a crash`: only among the past alarms, so no alert
     ///   fires; it begins up to 10 s before the crash
     Node = "node", "SbcNodeDown";

@@ -1,5 +1,6 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
+mod log_alarms;
 mod moving_away;
 mod standby_alarm;
 
@@ -623,8 +624,10 @@ impl Component for Replication {
 
     fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.ended.alarm().into_iter().collect();
-        if self.handle.lease_valid() {
-            let (id, voters) = (self.handle.id(), self.handle.status().core.voters);
+        let (core, has_lease) = (self.handle.status().core, self.handle.lease_valid());
+        alarms.extend(self.handle.read(|tables| log_alarms::check(tables, &core, has_lease)));
+        if has_lease {
+            let (id, voters) = (self.handle.id(), core.voters);
             alarms.extend(self.handle.read(|tables| standby_alarm::check(tables, id, &voters)));
         } else {
             let problem = "calls are unprotected, floating addresses are given up";

@@ -38,7 +38,7 @@ pub enum ItemChange {
     All(Vec<(ItemKey, Arc<[u8]>)>),
 }
 
-/// The reason why an item was not written.
+/// The reason why an item is not known to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
     /// A member of the cluster still runs a release without items.
@@ -48,7 +48,7 @@ pub enum ItemError {
     Refused(Rejection),
     #[error("the cluster has {0} of these already")]
     Full(usize),
-    #[error("not written: {0}")]
+    #[error("the write is not confirmed, and may still take effect: {0}")]
     Unanswered(ProposeError),
 }
 
@@ -67,6 +67,8 @@ type Sink = Arc<dyn Fn(ItemChange) + Send + Sync>;
 pub struct ClusterItems {
     handle: Handle,
     shared: Arc<Shared>,
+    /// Whether [`ClusterItems::write`] goes on retrying after its timeout.
+    retries: bool,
 }
 
 #[derive(Default)]
@@ -87,7 +89,12 @@ impl Drop for SinkOwner<'_> {
 
 impl ClusterItems {
     pub fn new(handle: Handle) -> ClusterItems {
-        ClusterItems { handle, shared: Arc::default() }
+        ClusterItems { handle, shared: Arc::default(), retries: true }
+    }
+
+    /// The same items for an operator's commands: see [`Handle::propose_or_withdraw`].
+    pub fn without_retries(&self) -> ClusterItems {
+        ClusterItems { retries: false, ..self.clone() }
     }
 
     /// Writes an item in the background; without `ttl` it stays until it is deleted.
@@ -137,7 +144,12 @@ impl ClusterItems {
     /// # Errors
     /// The item was not written, or the result is unknown: [`ItemError::Unanswered`].
     pub async fn write(&self, command: Command) -> Result<(), ItemError> {
-        let result = match self.handle.propose_within(command, BACKGROUND).await {
+        let answer = if self.retries {
+            self.handle.propose_within(command, BACKGROUND).await
+        } else {
+            self.handle.propose_or_withdraw(command, BACKGROUND).await
+        };
+        let result = match answer {
             Ok(committed) => match committed.outcome {
                 sbc_cluster::CommandResult::Rejected(Rejection::Unknown) => Err(ItemError::NotYet),
                 sbc_cluster::CommandResult::Rejected(why) => Err(ItemError::Refused(why)),

@@ -263,3 +263,20 @@ fn a_drain_that_has_timed_out_is_not_sent_again_but_other_writes_are() {
     assert_eq!(trio.state(follower), (NodeState::Up, false));
     assert!(trio.core(follower).tables.read().setting("later").is_some());
 }
+
+#[test]
+fn a_withdrawn_write_does_not_overwrite_the_one_that_was_made_at_another_node_since() {
+    let (mut trio, leader, follower) = Trio::new();
+    let put = |value: &'static str| Command::put_setting("password", value.into()).0;
+    let propose = |value| Input::Propose { id: ReplyId(1), command: put(value), timeout: TICK };
+    let now = trio.now;
+    trio.is_cut = true;
+    trio.core(follower).handle(now, propose("first")).expect("a proposal");
+    trio.run_ms(100);
+    trio.is_cut = false;
+    let now = trio.now;
+    trio.core(follower).handle(now, Input::Withdraw(put("first"))).expect("a withdrawal");
+    trio.core(leader).handle(now, propose("second")).expect("a proposal");
+    trio.run_ms(2_000);
+    assert_eq!(trio.core(leader).tables.read().setting("password"), Some(&b"second"[..]));
+}

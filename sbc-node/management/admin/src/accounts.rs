@@ -90,7 +90,7 @@ async fn put(
         accounts::line(&name, &rights, &password)
             .map_err(|e| Status::invalid_argument(e.to_string()))
     });
-    items.put_row(&key, &Line(line.await?), None).await.map_err(unwritten)?;
+    items.without_retries().put_row(&key, &Line(line.await?), None).await.map_err(unwritten)?;
     Ok(pb::PutAccountReply { replaced })
 }
 
@@ -103,6 +103,6 @@ async fn remove(
     if items.row::<Line>(&key).is_none() {
         return Err(Status::not_found(format!("the cluster has no account {:?}", request.name)));
     }
-    items.delete_row::<Line>(&key).await.map_err(unwritten)?;
+    items.without_retries().delete_row::<Line>(&key).await.map_err(unwritten)?;
     Ok(pb::RemoveAccountReply {})
 }

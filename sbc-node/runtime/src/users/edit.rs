@@ -239,8 +239,9 @@ impl Users {
         let steps: Vec<_> =
             users.iter().filter_map(|(old, user)| step(old.as_ref(), user)).collect();
         change.record(&steps).await?;
+        let items = cluster.items.without_retries();
         for window in users.chunks(IMPORT_WINDOW) {
-            let writes = window.iter().map(|(_, user)| cluster.items.write(change.command(user)));
+            let writes = window.iter().map(|(_, user)| items.write(change.command(user)));
             let written = join_all(writes).await.into_iter().collect::<Result<(), _>>();
             if written == Err(ItemError::Refused(Rejection::Conflict)) {
                 change.retract();
