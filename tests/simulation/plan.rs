@@ -461,7 +461,8 @@ impl Plan {
         plan.cast = Cast::draw(&plan, Dice(dice.0 ^ 2));
         if has_changes {
             plan.actions = changes::draw(&plan, dice);
-            if dice.percent(25) && plan.machines() == founders && outage.is_none() {
+            let may_replace_fault = outage.is_none() && seed < LOG_SEEDS;
+            if dice.percent(25) && plan.machines() == founders && may_replace_fault {
                 changes::begin_with_new_leader(&mut plan);
             }
         }

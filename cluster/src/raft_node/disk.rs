@@ -18,6 +18,8 @@ use super::{RaftNode, Time};
 const HUNG: Duration = Duration::from_secs(2);
 /// The time for which all writes must be quick before a disk that hung is trusted again.
 const TRUSTED: Duration = Duration::from_secs(5);
+/// The time within which a cluster that can commit does so. The leader appends an entry every second.
+const COMMITS_WITHIN: Duration = Duration::from_millis(1_200);
 /// The most time that is counted between two inputs, so that a suspended process does not look like
 /// a hung disk.
 const STEP_MAX: Duration = Duration::from_millis(100);
@@ -99,7 +101,9 @@ impl RaftNode {
     pub(super) fn check_disk(&mut self) {
         let log = &self.raft.raft.raft_log;
         let others = self.conf.voters.len() > 1;
-        let spared = others && log.committed > log.persisted;
+        // If all disks hang, the last commit may also have come without this one.
+        let is_advancing = self.now < self.applied_at + COMMITS_WITHIN;
+        let spared = others && is_advancing && log.committed > log.persisted;
         self.disk.aside = self.disk.is_suspected() && (self.disk.aside || spared);
         if !self.is_leader() || !(self.disk.aside || (others && self.leads_without_lease())) {
             self.disk.transferring_since = None;

@@ -1,4 +1,4 @@
-//! What members tell each other outside Raft: a stamp behind every message, and two kinds of questions.
+//! The exchanges between members outside Raft: a stamp behind every message, and two kinds of questions.
 //!
 //! Earlier releases skip the stamp. The questions use message types that raft-rs refuses from the
 //! network, so those releases ignore them too. An answer is the same message with `reject` set.

@@ -264,8 +264,10 @@ impl RaftNode {
         if is_missed { self.leader.into_iter().collect() } else { BTreeSet::new() }
     }
 
-    /// Whether this node has applied nothing for [`STALLED`], although it has had a leader.
+    /// Whether this node has applied nothing for [`STALLED`], although its lease is still being renewed.
     pub(super) fn is_log_stalled(&self) -> bool {
-        self.leader.is_some() && self.now > self.applied_at.max(self.stalls.leader_since) + STALLED
+        let is_renewed = self.lease.until() + STALLED_AFTER > self.now + self.config.lease;
+        let is_old = self.now > self.applied_at.max(self.stalls.leader_since) + STALLED;
+        self.leader.is_some() && is_renewed && is_old
     }
 }

@@ -35,6 +35,11 @@ impl Record {
         self.count
     }
 
+    /// Forgets all writes, as a restore from backups does. New dialogs still get new keys.
+    pub(super) fn forget(&mut self) {
+        *self = Record { version: self.version, ..Record::default() };
+    }
+
     pub(super) fn next_version(&mut self) -> u64 {
         self.version += 1;
         self.version

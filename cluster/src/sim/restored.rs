@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::record::Record;
 use super::seeds;
 use super::small_mtu::MTU_SEEDS;
 use super::world::World;
@@ -47,7 +46,7 @@ impl World {
         // A restore takes longer than a lease.
         self.pass(2)?;
         // The two branches share no record, and only the restored one is compared with it.
-        self.record = Record::default();
+        self.record.forget();
         self.diverged = self.side.clone();
         for (id, mut backup) in backups {
             // The boot number follows the clock.

@@ -8,9 +8,10 @@ use sbc_proto::admin::v1 as pb;
 use super::{cloud, output};
 use crate::terminal::Table;
 
-const WITHOUT_MAJORITY: [&str; 3] = [
+const WITHOUT_MAJORITY: [&str; 4] = [
     "This node has no majority, so it does not know the present states and holders.",
-    "Start the missing members or repair the network, and compare this status on the other members.",
+    "`sbcctl status` shows an alarm if the cause is its disk, the MTU, or a log that has diverged.",
+    "Otherwise start the missing members or repair the network, and compare this status on the others.",
     "If most members are lost for good, see `sbcctl cluster recover` in docs/operation/membership.md.",
 ];
 
