@@ -1,8 +1,9 @@
 //! A summary of the committed log that outlasts compaction, so that two members can compare their logs.
 //!
 //! A stamp states only facts about entries that its sender has applied: "these indexes have this term",
-//! and "the entry at this index has this hash". Raft never commits two different entries at one index. So
-//! a contradiction proves a fork, and a member that lags or knows less of the past causes none.
+//! "this is the first clock entry of that term", and "the entry at this index has this hash". Raft never
+//! commits two different entries at one index. So a contradiction proves a fork, and a member that lags or
+//! knows less of the past causes none.
 //!
 //! Terms alone do not suffice. A restored majority may use a term again, or continue in it if the machines
 //! were restored with their memory. The hashes are those of clock entries, which differ between branches.
@@ -51,7 +52,8 @@ impl History {
     pub(super) fn note_clock(&mut self, entry: &Entry) {
         let hash = hash_of(entry);
         self.latest_clock = Some(hash);
-        if let Some(span) = self.terms.last_mut() {
+        // This node may have missed the beginning of the oldest term that it knows.
+        if let [_, .., span] = &mut self.terms[..] {
             span.first_clock.get_or_insert(hash);
         }
     }
@@ -74,9 +76,15 @@ impl History {
     /// least the one that has applied more can tell.
     pub(super) fn contradicts(&self, stamp: &pb::PeerStamp, log: &MirrorLog) -> bool {
         let Some(span) = stamp.span else { return false };
-        let mut clocks = span.first_clock.into_iter().chain(stamp.latest_clock);
         self.has_other_term(span, stamp.applied)
-            || clocks.any(|theirs| self.hash_at(theirs.index, log).is_some_and(|own| own != theirs))
+            || self.has_other_first_clock(span)
+            || stamp.latest_clock.is_some_and(|theirs| self.has_other_entry(theirs, log))
+    }
+
+    fn has_other_first_clock(&self, theirs: pb::TermSpan) -> bool {
+        let own = self.terms.iter().rfind(|own| own.term == theirs.term);
+        let both = own.and_then(|own| own.first_clock).zip(theirs.first_clock);
+        both.is_some_and(|(own, theirs)| own != theirs)
     }
 
     fn has_other_term(&self, theirs: pb::TermSpan, their_last: u64) -> bool {
@@ -93,16 +101,9 @@ impl History {
         false
     }
 
-    /// The hash of an applied entry, if this node still knows it.
-    fn hash_at(&self, index: u64, log: &MirrorLog) -> Option<pb::EntryHash> {
-        if index > self.applied {
-            return None;
-        }
-        if let Some(entry) = log.entry(index) {
-            return Some(hash_of(entry));
-        }
-        let span = self.terms.iter().rfind(|span| span.first_index <= index)?;
-        span.first_clock.filter(|clock| clock.index == index)
+    fn has_other_entry(&self, theirs: pb::EntryHash, log: &MirrorLog) -> bool {
+        theirs.index <= self.applied
+            && log.entry(theirs.index).is_some_and(|own| hash_of(own) != theirs)
     }
 }
 
@@ -160,7 +161,8 @@ mod tests {
 
     #[test]
     fn branches_differ_after_compaction_even_with_the_same_term_and_index() {
-        let branches: [&[_]; 4] = [
+        let branches: [&[_]; 5] = [
+            &[(2, "a"), (2, "b"), (2, "x"), (3, "x")],
             &[(2, "a"), (4, "x")],
             &[(2, "a"), (2, "b"), (3, "x")],
             &[(2, "a"), (2, "b"), (3, "c"), (3, "d"), (3, "e"), (7, "x")],
@@ -170,6 +172,16 @@ mod tests {
             let (one, other) = (Member::new(&LOG), Member::new(branch));
             assert!(one.compacted(true).differs_from(&other.compacted(true)), "{branch:?}");
         }
+    }
+
+    #[test]
+    fn a_member_that_has_missed_the_beginning_of_a_term_does_not_differ() {
+        let mut updated = Member::new(&LOG[..3]).compacted(false);
+        let whole = Member::new(&LOG[..4]);
+        let next = whole.1.entry(5).expect("the last entry");
+        updated.0.note_term(next.index, next.term);
+        updated.0.note_clock(next);
+        assert!(!updated.differs_from(&whole));
     }
 
     #[test]
