@@ -331,6 +331,7 @@ impl World {
             if let Some(other) =
                 self.node_with(to).filter(|other| !self.ailments.is_cut(node, *other))
                 && packet.reaches(&self.nodes[other].address)
+                && !self.ailments.loses(node, other, &packet)
             {
                 let is_far = self.nodes[node].is_witness || self.nodes[other].is_witness;
                 let latency = if is_far { self.plan.witness_latency } else { Duration::ZERO };
