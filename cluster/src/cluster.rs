@@ -293,6 +293,7 @@ fn run(
     let (changes, _) = broadcast::channel(CHANGES_MAX);
     let (relayed, _) = broadcast::channel(EVENTS_MAX);
     let published = Arc::new(Published::default());
+    published.status.store(Arc::new(core.progress()));
     let tables = core.tables();
     let seal_keys = SealKeys::default();
     let channel = match config.listen {

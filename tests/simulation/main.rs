@@ -65,7 +65,9 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{ADDRESS_SEEDS, Bug, CARRIER_SEEDS, CENTRE_SEEDS, LOG_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
+use plan::{
+    ADDRESS_SEEDS, Bug, CARRIER_SEEDS, CENTRE_SEEDS, LOG_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS,
+};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;

@@ -140,7 +140,7 @@ impl Fault {
                     | WrongYear
                     | Readdress
                     | Swap
-| Fork
+                    | Fork
             )
     }
 
@@ -445,8 +445,8 @@ impl Plan {
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
         let wants_outage = agents == 0 && !has_own_fault && script.dice.percent(10);
         if seed >= ADDRESS_SEEDS {
-script.add_fault_of_addresses();
-} else if seed >= LOG_SEEDS {
+            script.add_fault_of_addresses();
+        } else if seed >= LOG_SEEDS {
             script.add_fault_of_log(founders);
         } else if has_own_fault {
             script.add_loss_of_carrier();

@@ -75,6 +75,14 @@ impl RaftNode {
         (self.now <= report.arrived_at + self.config.lease).then_some(report.condition)
     }
 
+    /// Whether the leader reads conditions. If this node leads, whether each successor would.
+    pub(super) fn are_conditions_read(&self) -> bool {
+        if !self.is_leader() {
+            return self.leader.is_some() && !self.reports.is_ignored;
+        }
+        self.reports.latest.values().all(|report| report.condition != Condition::UNREPORTED)
+    }
+
     /// As a leader: begins or ends the drain of one node.
     pub(super) fn review_conditions(&mut self) {
         let horizon = self.now.saturating_sub(self.config.lease);

@@ -328,9 +328,8 @@ impl RaftNode {
             return;
         }
         let mut changes = self.member_changes();
-        if changes.is_empty() {
-            changes.extend(self.next_vote_change());
-        }
+        let votes = self.vote_changes(&changes);
+        changes.extend(votes);
         if changes.is_empty() {
             return;
         }

@@ -313,7 +313,7 @@ impl RaftNode {
         self.lease.renew_at = self.now + if fast { FAST_RENEW_EVERY } else { self.renew_every() };
         let horizon = self.now.saturating_sub(self.config.lease);
         self.lease.requests.retain(|_, (sent, _)| *sent > horizon);
-        if self.leader.is_none() || self.stands_aside() {
+        if self.leader.is_none() || self.stands_aside() || self.is_outvoted() {
             return;
         }
         let seq = self.lease.next_seq;

@@ -335,16 +335,15 @@ impl RaftNode {
             self.conf_changed = true;
             self.leadership.note_members();
             self.event(Event::MembersChanged);
-            self.step_down_if_removed();
+            self.step_down_without_vote();
         }
     }
 
-    /// Gives up the leadership if this node is no longer a member. It may have been elected after
-    /// its own removal was written and before that was applied. raft-rs would leave it in its role,
-    /// without a progress record for its own writes.
-    fn step_down_if_removed(&mut self) {
-        let raft = &self.raft.raft;
-        if raft.prs().get(raft.id).is_none() {
+    /// Gives up the leadership if this node is no longer a voter. It may have been elected after its
+    /// removal or demotion was written and before that was applied. raft-rs would leave it in its
+    /// role, and if a single voter is left, confirm its leases without asking that voter.
+    fn step_down_without_vote(&mut self) {
+        if !self.raft.raft.promotable() {
             self.step_down();
         }
     }

@@ -17,6 +17,7 @@ pub struct RaftNodeStatus {
     pub last: u64,
     pub snapshot: u64,
     pub log_bytes: u64,
+    /// During a joint change, this includes the members that are losing their votes.
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     /// Removed from the nodes table, but still counted in majorities.
@@ -34,6 +35,8 @@ pub struct RaftNodeStatus {
     pub blocked: BTreeSet<NodeId>,
     /// Whether no entry has been applied for seconds, although there is a leader.
     pub is_log_stalled: bool,
+    /// Whether the leader would take this member's vote away at its stop, if the others need that.
+    pub can_give_up_vote: bool,
 }
 
 impl RaftNode {
@@ -50,6 +53,7 @@ impl RaftNode {
                 peers.insert(NodeId(*id), (progress.matched, progress.recent_active));
             }
         }
+        let voters = self.conf.voters.iter().chain(&self.conf.voters_outgoing);
         RaftNodeStatus {
             id: self.config.id,
             term: raft.term,
@@ -60,7 +64,7 @@ impl RaftNode {
             last: raft.raft_log.last_index(),
             snapshot: self.raft.store().snapshot_index(),
             log_bytes: self.raft.store().bytes(),
-            voters: self.conf.voters.iter().map(|id| NodeId(*id)).collect(),
+            voters: voters.map(|id| NodeId(*id)).collect(),
             learners: self.conf.learners.iter().map(|id| NodeId(*id)).collect(),
             leaving: self.leaving(),
             peers,
@@ -69,6 +73,7 @@ impl RaftNode {
             diverged: self.divergence.peers(),
             blocked: self.blocked_peers(),
             is_log_stalled: self.is_log_stalled(),
+            can_give_up_vote: self.can_give_up_vote(),
         }
     }
 }

@@ -253,6 +253,7 @@ impl Member {
             thread: Mutex::new(None),
             runtime: Mutex::new(None),
         };
+        shared.published.status.store(Arc::new(core.progress()));
         Member {
             core,
             config: config.clone(),

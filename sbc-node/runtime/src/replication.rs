@@ -538,7 +538,7 @@ impl Replication {
     }
 
     /// The reason why this node should get no new calls; `None` if it is ready.
-    pub(crate) fn unready(&self) -> Option<&'static str> {
+    pub fn unready(&self) -> Option<&'static str> {
         if self.taken.own_version() == OwnVersion::Missing {
             return Some("no configuration");
         }

@@ -1,8 +1,12 @@
 //! Two nodes and a witness, of which one is down while another one stops.
 
+use raft::eraftpb::{ConfChangeType, ConfChangeV2};
+use sbc_proto::cluster::v1::PeerStamp;
+
 use super::conditions::Trio;
 use super::*;
 use crate::condition::{Admission, Condition};
+use crate::raft_node::leadership::single;
 
 const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 const WITNESS: NodeId = NodeId(3);
@@ -109,5 +113,63 @@ fn no_vote_changes_after_a_crash_or_without_a_witness() {
         }
         assert_eq!(trio.voters(staying), [1, 2, 3]);
         assert!(!trio.has_lease(staying));
+    }
+}
+
+#[test]
+fn the_first_member_back_restores_the_majority_whenever_the_stopping_one_has_exited() {
+    for [down, stopping, staying] in roles() {
+        for ticks in 0..30 {
+            let mut trio = Trio::with_witness(Some(WITNESS));
+            trio.switch_off(down);
+            trio.admit(stopping, Admission::Stopping);
+            for _ in 0..ticks {
+                trio.run_ms(1);
+            }
+            trio.switch_off(stopping);
+            trio.bring_back(down);
+            assert!(trio.has_lease(staying), "{stopping} has exited after {ticks} ticks");
+        }
+    }
+}
+
+#[test]
+fn a_member_may_stop_right_after_another_one_has_exited() {
+    for [first, second, staying] in roles() {
+        let mut trio = Trio::with_witness(Some(WITNESS));
+        trio.admit(first, Admission::Stopping);
+        trio.run_ms(500);
+        trio.absent.insert(first);
+        trio.admit(second, Admission::Stopping);
+        trio.run_ms(4_000);
+        trio.switch_off(second);
+        assert_eq!(trio.voters(staying), [staying.0]);
+        assert!(trio.has_lease(staying));
+    }
+}
+
+#[test]
+fn a_leader_that_has_become_a_learner_steps_down() {
+    let mut trio = Trio::with_witness(Some(WITNESS));
+    let leader = trio.core(WITNESS).leader.expect("a leader");
+    let demotion = |id| single(ConfChangeType::AddLearnerNode, id);
+    let mut change = ConfChangeV2::default();
+    change.set_changes(vec![demotion(leader), demotion(WITNESS)].into());
+    trio.core(leader).raft.propose_conf_change(Vec::new(), change).expect("a proposal");
+    trio.run_ms(200);
+    assert!(!trio.core(leader).is_leader());
+}
+
+#[test]
+fn a_sole_voter_has_no_lease_while_both_other_members_are_on_another_branch() {
+    let [stopping, staying] = NODES;
+    let mut trio = Trio::with_witness(Some(WITNESS));
+    trio.switch_off(WITNESS);
+    trio.stop(stopping);
+    let stamp = PeerStamp { has_diverged: true, ..PeerStamp::default() };
+    for (peer, has_lease) in [(stopping, true), (WITNESS, false)] {
+        trio.core(staying).compare_logs(peer, &stamp);
+        trio.run_ms(1_500);
+        assert_eq!(trio.has_lease(staying), has_lease);
     }
 }

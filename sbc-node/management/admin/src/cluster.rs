@@ -146,6 +146,7 @@ async fn status(
         leader: status.core.leader.map_or(0, |id| id.0),
         term: status.core.term,
         quorum: status.lease_valid,
+        can_give_up_vote: status.core.can_give_up_vote,
         applied: status.core.applied,
         last: status.core.last,
         log_bytes: status.core.log_bytes,

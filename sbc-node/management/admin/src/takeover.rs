@@ -65,7 +65,9 @@ async fn preview_drain(
         situation.addresses = cluster.handle.owned_addresses();
         let voters = &status.core.voters;
         let votes = others.filter(|(id, node)| node.state.is_live() && voters.contains(id)).count();
-        situation.majority_stays = (status.nodes.len() > 1).then_some(2 * votes > voters.len());
+        let gives_up_vote = status.core.can_give_up_vote && !situation.heirs.is_empty();
+        let stays = gives_up_vote || 2 * votes > voters.len();
+        situation.majority_stays = (status.nodes.len() > 1).then_some(stays);
     }
     Ok(preview(situation))
 }

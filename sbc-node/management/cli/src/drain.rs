@@ -95,7 +95,7 @@ fn vote_warning(status: &pb::ClusterStatusReply) -> Option<String> {
     if !has_heir(status) || 2 * left.count() > voters().count() {
         return None;
     }
-    let advice = if status.nodes.iter().any(|node| node.has_role(MemberRole::Witness)) {
+    let advice = if status.can_give_up_vote {
         "stop its service before you switch the machine off, so that it gives up its vote"
     } else {
         "if it stops, they give up their floating addresses, and their calls fall silent"
@@ -108,6 +108,11 @@ fn vote_warning(status: &pb::ClusterStatusReply) -> Option<String> {
 enum Loss {
     #[error("no other node can take over the calls of this one ({0})")]
     Calls(u64),
+    #[error(
+        "a drain would not move the calls of this node ({0}), because the others are drained; a stop \
+         would move them only as a last resort. Run `sbcctl node drain --undo` at another node first"
+    )]
+    DrainedStandby(u64),
     #[error("without this node, the cluster has no majority for its calls ({0})")]
     Majority(u64),
     #[error("a node without a cluster forgets its registrations ({0})")]
@@ -122,6 +127,14 @@ impl Loss {
         alarms: &[pb::AlarmEntry],
     ) -> Option<Loss> {
         if calls > 0 && !has_heir(status) {
+            // The status does not show whether a node that an operator has drained could serve.
+            let is_last_resort = |node: &pb::ClusterNode| {
+                let is_other_node = node.id != status.id && !node.has_role(MemberRole::Witness);
+                is_other_node && node.is(MemberState::Drained) && node.drain_reason.is_empty()
+            };
+            if status.quorum && status.nodes.iter().any(is_last_resort) {
+                return Some(Loss::DrainedStandby(calls));
+            }
             return Some(Loss::Calls(calls));
         }
         let voters = || status.nodes.iter().filter(|node| node.votes());
@@ -131,8 +144,9 @@ impl Loss {
             alarms.iter().any(|alarm| alarm.node == one.name && alarm.text.starts_with(&text))
         };
         let votes = |leader| left().filter(|it| !misses(leader, it) && !misses(it, leader)).count();
-        let is_needed =
-            status.quorum && left().map(votes).all(|votes| votes <= voters().count() / 2);
+        let gives_up_vote = status.can_give_up_vote && has_heir(status);
+        let later_voters = if gives_up_vote { left().count() } else { voters().count() };
+        let is_needed = status.quorum && left().map(votes).all(|votes| votes <= later_voters / 2);
         (is_needed && status.dialogs > 0).then_some(Loss::Majority(status.dialogs))
     }
 }
@@ -159,6 +173,7 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
     if let Some(loss) = loss {
         return Err(Failure::Refused(loss.to_string()));
     }
+    warn_if_vote_is_needed(&mut cluster).await;
     Order { wait: Duration::ZERO, leave: false, json }.say("can stop without a loss");
     Ok(())
 }
@@ -398,7 +413,7 @@ mod tests {
             (&[("leader", "up"), ("voter", "down")], 0, 0, None),
             (&[("leader", "up"), ("voter", "down")], 0, 5, Some(Loss::Majority(5))),
             (&[("leader", "up"), ("learner", "up")], 2, 5, Some(Loss::Majority(5))),
-            (&[("leader", "drained"), ("voter", "drained")], 2, 2, Some(Loss::Calls(2))),
+            (&[("leader", "drained"), ("voter", "drained")], 2, 2, Some(Loss::DrainedStandby(2))),
             (&[("leader", "up"), ("witness", "up")], 2, 5, None),
             (&[("leader", "up"), ("witness", "down")], 2, 5, Some(Loss::Majority(5))),
             (&[("voter", "down"), ("witness", "up")], 2, 2, Some(Loss::Calls(2))),
@@ -412,11 +427,25 @@ mod tests {
 
     #[test]
     fn a_drain_warns_if_the_others_need_the_vote_of_the_node() {
-        let warning =
-            |third| vote_warning(&cluster(("voter", "drained"), &[("leader", "up"), third]));
-        assert_eq!(warning(("witness", "up")), None);
-        assert!(warning(("witness", "down")).is_some_and(|it| it.ends_with("gives up its vote")));
-        assert!(warning(("voter", "down")).is_some_and(|it| it.ends_with("fall silent")));
+        let warning = |witness, can_give_up_vote| {
+            let status = cluster(("voter", "drained"), &[("leader", "up"), ("witness", witness)]);
+            vote_warning(&pb::ClusterStatusReply { can_give_up_vote, ..status })
+        };
+        assert_eq!(warning("up", true), None);
+        assert!(warning("down", true).is_some_and(|it| it.ends_with("gives up its vote")));
+        assert!(warning("down", false).is_some_and(|it| it.ends_with("fall silent")));
+    }
+
+    #[test]
+    fn a_member_that_can_give_up_its_vote_may_stop_if_a_node_stays() {
+        for (others, loss) in [
+            ([("leader", "up"), ("witness", "down")], None),
+            ([("voter", "down"), ("witness", "up")], Some(Loss::Majority(5))),
+        ] {
+            let status = cluster(("voter", "up"), &others);
+            let status = pb::ClusterStatusReply { dialogs: 5, can_give_up_vote: true, ..status };
+            assert_eq!(Loss::in_cluster(0, &status, &[]), loss, "{others:?}");
+        }
     }
 
     #[test]
