@@ -293,6 +293,7 @@ fn run(
     let (changes, _) = broadcast::channel(CHANGES_MAX);
     let (relayed, _) = broadcast::channel(EVENTS_MAX);
     let published = Arc::new(Published::default());
+    published.status.store(Arc::new(core.progress()));
     let tables = core.tables();
     let seal_keys = SealKeys::default();
     let channel = match config.listen {
@@ -307,6 +308,7 @@ fn run(
                 format: config.format,
                 listen,
                 key: config.key.clone(),
+                seeds: config.origin.seeds().cloned(),
                 tables: Arc::clone(&tables),
                 mailbox: mailbox.clone(),
                 events: events.clone(),
@@ -324,7 +326,7 @@ fn run(
     };
     if let (Some(Discovery::Etcd(etcd)), Some(channel)) = (&config.register, &channel) {
         let channel = channel.clone();
-        let report = move |name: String, address: String| channel.discovered(&name, address);
+        let report = move |name: String, address: String| channel.discovered(&name, &address);
         runtime.spawn(etcd::follow(etcd.clone(), report));
     }
     runtime.spawn(recover::mark_lost_majority(config.dir.clone(), Events(events.subscribe())));

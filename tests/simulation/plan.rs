@@ -28,6 +28,11 @@ const BRIEF_MAX: Duration = ms(2_000);
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
 /// The seeds from this one on have floating addresses, and devices that lose their carrier.
 pub(crate) const CARRIER_SEEDS: u64 = 4_000_000_000;
+/// The seeds from this one on have floating addresses, and a small MTU or a forked log as their only fault.
+pub(crate) const LOG_SEEDS: u64 = 5_000_000_000;
+/// The seeds from this one on have floating addresses, and peers with long ARP caches. They begin with
+/// changed addresses of members, missed announcements, or a stop while the witness is down.
+pub(crate) const ADDRESS_SEEDS: u64 = 6_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -54,6 +59,21 @@ pub(crate) enum Fault {
     /// No port of any machine forwards, neither to the phones nor to the other nodes. This outlasts a
     /// [`SwitchOff`] if one switch serves all links, and its spanning tree is slow.
     PortsBlocked,
+    /// The node's links to the other nodes lose large packets.
+    SmallMtu,
+    /// The machine is switched off with a later state, which the others have lost by a restore from
+    /// backups. The cure starts it.
+    Fork,
+    /// The machine runs after a [`Fork`]. As the cure, the operator lets it join as a new node.
+    Diverged,
+    /// The peers receive no gratuitous ARP.
+    MissedAnnouncements,
+    /// The machine loses its power, and returns with a new address on the cluster's network.
+    Readdress,
+    /// The machine and the next one lose their power, and swap their addresses. The next one boots at once.
+    Swap,
+    /// All machines lose their power, and return with new addresses.
+    Renumber,
     /// SIGTERM. The cure starts the node again.
     Terminate,
     Drain,
@@ -111,12 +131,21 @@ impl Fault {
         self.strikes_all()
             || matches!(
                 self,
-                Kill | Terminate | Full | Damage | Wipe | Absence | Remove | WrongYear
+                Kill | Terminate
+                    | Full
+                    | Damage
+                    | Wipe
+                    | Absence
+                    | Remove
+                    | WrongYear
+                    | Readdress
+                    | Swap
+                    | Fork
             )
     }
 
     pub(crate) fn strikes_all(self) -> bool {
-        matches!(self, Blackout | LongBlackout)
+        matches!(self, Blackout | LongBlackout | Renumber)
     }
 
     pub(crate) fn is_at_switch(self) -> bool {
@@ -130,8 +159,8 @@ impl Fault {
         // Two lost disks may be a lost majority, and an operator changes one member at a time.
         let has_one_change = count(&[Damage, Wipe, Join, Absence, Remove]) <= 1;
         // If a majority has restarted, only wall clocks tell how long it was down, and one of them must be right.
-        let has_restarted =
-            all().filter(|fault| fault.keeps_down()).count() > 1 || all().any(Fault::strikes_all);
+        let has_restarted = all().filter(|fault| fault.keeps_down()).count() > 1
+            || all().any(|fault| fault.strikes_all() || fault == Swap);
         let steps = count(&[Step, StepAll, WrongYear]);
         has_one_change && steps <= 1 && !(has_restarted && count(&[StepAll]) > 0)
     }
@@ -197,6 +226,8 @@ pub(crate) enum Bug {
     QueueOfEachNode,
     /// The second tier of a queue gets no caller.
     IdleTier,
+    /// An address is announced only when it is taken.
+    AnnouncesOnce,
 }
 
 pub(crate) struct Plan {
@@ -216,6 +247,8 @@ pub(crate) struct Plan {
     pub(crate) calls: usize,
     /// Whether half of the callers use TCP.
     pub(crate) has_connections: bool,
+    /// Whether the peers send to the last machine that has announced an address, and never ask again.
+    pub(crate) has_long_arp_caches: bool,
     pub(crate) registrants: usize,
     /// The agents of the queues that answer calls; 0 for no queue.
     pub(crate) agents: usize,
@@ -309,6 +342,44 @@ impl Script<'_> {
         }
     }
 
+    /// Adds the first fault of the seeds from [`ADDRESS_SEEDS`] on.
+    fn add_fault_of_addresses(&mut self) {
+        let (begins, lasts) = (self.next, self.dice.ms(100..5_000));
+        let victim = self.dice.pick(&[Victim::Holder, Victim::Leader]);
+        if self.has_witness && self.dice.percent(50) {
+            let stop_lasts = self.dice.ms(4_000..6_000);
+            self.add(Kill, Victim::Witness, ms(4_000) + lasts);
+            self.add(Terminate, victim, stop_lasts);
+            return;
+        }
+        let fault = self.dice.pick(&[Readdress, Swap, Renumber, MissedAnnouncements]);
+        if fault == MissedAnnouncements {
+            // It outlasts the quick repetitions of an announcement.
+            self.add(fault, victim, ms(6_000));
+            self.next = begins + ms(10);
+            let takeover = self.dice.pick(&[Kill, Move, Terminate]);
+            self.add(takeover, Victim::Holder, lasts);
+        } else {
+            self.add(fault, victim, lasts);
+        }
+    }
+
+    /// Adds a small MTU, which may end before the cluster reacts, or a fork of the log.
+    fn add_fault_of_log(&mut self, founders: usize) {
+        let machine = Victim::Machine(self.dice.index(founders));
+        if self.dice.percent(50) {
+            let victim = self.dice.pick(&[Victim::Leader, Victim::Holder, machine]);
+            let is_long = self.dice.percent(50);
+            let lasts = self.dice.ms(if is_long { 14_000..16_000 } else { 1_000..11_000 });
+            return self.add(SmallMtu, victim, lasts);
+        }
+        let (begins, off_for) = (self.next, self.dice.ms(2_500..4_000));
+        self.add(Fork, machine, off_for);
+        self.next = begins + off_for;
+        let runs_for = self.dice.ms(3_000..6_000);
+        self.add(Diverged, machine, runs_for);
+    }
+
     /// Its episode outlasts every transaction of the phones.
     fn add_outage(&mut self) -> Outage {
         self.add(LongBlackout, Victim::Leader, TIMEOUT + ms(3_000));
@@ -343,7 +414,8 @@ impl Script<'_> {
 impl Plan {
     pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
-            CARRIER_SEEDS.. => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
+            LOG_SEEDS..ADDRESS_SEEDS => (8, &[0], &[3, 3, 3, 4, 5]),
+            CARRIER_SEEDS..LOG_SEEDS | ADDRESS_SEEDS.. => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
             ..ROUGH_SEEDS | PREPAID_SEEDS..CARRIER_SEEDS => {
                 (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5])
             }
@@ -352,10 +424,10 @@ impl Plan {
             CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
         };
         let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
-        let loses_carrier = seed >= CARRIER_SEEDS;
+        let has_own_fault = seed >= CARRIER_SEEDS;
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
-            12..24 if !loses_carrier => Failover::Reinvite,
+            12..24 if !has_own_fault => Failover::Reinvite,
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
@@ -369,13 +441,17 @@ impl Plan {
         let (next, count) = (first_after + dice.ms(700..1_700), dice.pick(counts));
         let mut script = Script { dice, has_witness, episodes: Vec::new(), next };
         // Callers know only the addresses of the founders, unless those float.
-        let rotates = floats && !is_brief && !loses_carrier && script.dice.percent(10);
+        let rotates = floats && !is_brief && !has_own_fault && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
-        let wants_outage = agents == 0 && !loses_carrier && script.dice.percent(10);
-        if loses_carrier {
+        let wants_outage = agents == 0 && !has_own_fault && script.dice.percent(10);
+        if seed >= ADDRESS_SEEDS {
+            script.add_fault_of_addresses();
+        } else if seed >= LOG_SEEDS {
+            script.add_fault_of_log(founders);
+        } else if has_own_fault {
             script.add_loss_of_carrier();
         }
-        let others = if loses_carrier { script.episodes.len() } else { 0 };
+        let others = if has_own_fault { script.episodes.len() } else { 0 };
         script.add_faults(others + count - usize::from(wants_outage));
         let outage =
             (wants_outage && LongBlackout.fits(&script.episodes)).then(|| script.add_outage());
@@ -411,7 +487,8 @@ impl Plan {
             loss_percent: if floats { dice.pick(&[0, 0, 3]) } else { 0 },
             calls,
             // The simulated TCP cannot lose the segments of a machine without a link.
-            has_connections: floats && !loses_carrier && dice.percent(20),
+            has_connections: floats && !has_own_fault && dice.percent(20),
+            has_long_arp_caches: seed >= ADDRESS_SEEDS,
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
             cast: Cast::default(),
@@ -434,7 +511,8 @@ impl Plan {
         plan.cast = Cast::draw(&plan, Dice(dice.0 ^ 2));
         if has_changes {
             plan.actions = changes::draw(&plan, dice);
-            if dice.percent(25) && plan.machines() == founders && outage.is_none() {
+            let may_replace_fault = outage.is_none() && !(LOG_SEEDS..ADDRESS_SEEDS).contains(&seed);
+            if dice.percent(25) && plan.machines() == founders && may_replace_fault {
                 changes::begin_with_new_leader(&mut plan);
             }
         }

@@ -1,5 +1,6 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
+mod log_alarms;
 mod moving_away;
 mod standby_alarm;
 
@@ -537,15 +538,14 @@ impl Replication {
     }
 
     /// The reason why this node should get no new calls; `None` if it is ready.
-    pub(crate) fn unready(&self) -> Option<&'static str> {
+    pub fn unready(&self) -> Option<&'static str> {
         if self.taken.own_version() == OwnVersion::Missing {
             return Some("no configuration");
         }
         if !self.handle.lease_valid() {
             return Some("no lease: no majority confirms this node");
         }
-        let state = self.handle.read(|tables| tables.node(self.handle.id()).map(|row| row.state));
-        match state {
+        match self.handle.member_states().get(&self.handle.id()) {
             Some(NodeState::Up) if self.taken.status().is_stranded => Some("draining"),
             Some(NodeState::Up) if self.taken.status().is_behind => {
                 Some("applying the configuration")
@@ -623,8 +623,10 @@ impl Component for Replication {
 
     fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.ended.alarm().into_iter().collect();
-        if self.handle.lease_valid() {
-            let (id, voters) = (self.handle.id(), self.handle.status().core.voters);
+        let (core, has_lease) = (self.handle.status().core, self.handle.lease_valid());
+        alarms.extend(self.handle.read(|tables| log_alarms::check(tables, &core, has_lease)));
+        if has_lease {
+            let (id, voters) = (self.handle.id(), core.voters);
             alarms.extend(self.handle.read(|tables| standby_alarm::check(tables, id, &voters)));
         } else {
             let problem = "calls are unprotected, floating addresses are given up";
@@ -654,8 +656,13 @@ impl Component for Replication {
             alarms.push(Alarm::of_kind(AlarmKind::Clock, problem));
         }
         let status = self.taken.status();
-        if status.is_link_lost {
-            let faults: Vec<String> = status.link_faults.iter().map(ToString::to_string).collect();
+        let links = status.link_faults.iter().filter(|_| status.is_link_lost);
+        let mut faults: Vec<String> = links.map(ToString::to_string).collect();
+        for gateway in &status.lost_gateways {
+            faults
+                .push(format!("gateway {} does not answer on {}", gateway.address, gateway.device));
+        }
+        if !faults.is_empty() {
             alarms.push(Alarm::of_kind(AlarmKind::Link, faults.join("; ")));
         }
         let problems = status.address_problems.iter();
