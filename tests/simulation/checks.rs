@@ -30,6 +30,15 @@ const TIME_WITHIN: Duration = ms(1_100);
 const CERTIFIED_FOR: Duration = Duration::from_secs(29 * 86_400);
 
 impl World {
+    pub(crate) fn check_readiness(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.running(node).is_some_and(|process| process.is_ready_without_vote()) {
+                let text = format!("n{} is ready before it has its vote", node + 1);
+                self.report.violation(Kind::ReadyWithoutVote, None, &text);
+            }
+        }
+    }
+
     /// Must be called whenever a node may have taken an address.
     pub(crate) fn check_holders(&mut self, node: usize) {
         for address in self.nodes[node].kernel.take_added() {

@@ -316,6 +316,11 @@ impl Process {
         self.member.handle()
     }
 
+    /// Whether `/readyz` would succeed although this member is a learner.
+    pub(crate) fn is_ready_without_vote(&self) -> bool {
+        !self.member.voters().contains(&self.handle().id()) && self.replication.unready().is_none()
+    }
+
     pub(crate) fn death_notice(&self) -> Option<Packet> {
         self.member.death_notice(network::all_floating().map(|ip| ip.to_string()).collect())
     }

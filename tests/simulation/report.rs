@@ -47,6 +47,8 @@ pub(crate) enum Kind {
     Expelled,
     /// A member's certificate is near its end, or beyond it.
     OldCertificate,
+    /// A rolling update would stop the next member while this one protects no majority yet.
+    ReadyWithoutVote,
     /// A witness has a call or an address.
     WitnessServes,
     WitnessStaysLeader,

@@ -287,6 +287,7 @@ impl World {
                 }
                 self.check_cluster_clock();
                 self.check_witnesses();
+                self.check_readiness();
                 self.check_audio();
                 self.check_queue();
                 self.check_versions();
