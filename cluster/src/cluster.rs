@@ -309,6 +309,7 @@ fn run(
                 key: config.key.clone(),
                 tables: Arc::clone(&tables),
                 mailbox: mailbox.clone(),
+                lease: lease.clone(),
                 events: events.clone(),
                 relayed: relayed.clone(),
                 snapshots: opened.snapshots.clone(),

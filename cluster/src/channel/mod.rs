@@ -71,7 +71,7 @@ use crate::error::{CertificateFault, StartError};
 use crate::event::Event;
 use crate::join_key::JoinKey;
 use crate::mailbox::Mailbox;
-use crate::raft_node::Input;
+use crate::raft_node::{Input, LeaseCell};
 use crate::seal::{Keys, SealKeys};
 use crate::state::Tables;
 use crate::store::Snapshots;
@@ -139,6 +139,7 @@ pub(crate) struct Setup {
     pub(crate) key: Option<JoinKey>,
     pub(crate) tables: Arc<RwLock<Tables>>,
     pub(crate) mailbox: Mailbox,
+    pub(crate) lease: LeaseCell,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) relayed: broadcast::Sender<(NodeId, Bytes)>,
     pub(crate) snapshots: Snapshots,
@@ -247,7 +248,7 @@ impl Channel {
             key,
             tables: setup.tables,
             mailbox: setup.mailbox,
-            admission: Admission::new(setup.id, setup.events),
+            admission: Admission::new(setup.id, setup.events, setup.lease),
             relayed: setup.relayed,
             snapshots: setup.snapshots,
             seal_keys: setup.seal_keys,

@@ -2,6 +2,9 @@
 //!
 //! A bare `PermissionDenied` proves nothing: earlier releases also send it to members that joined after
 //! their last entry. The proof is the id in the metadata [`REMOVED`].
+//!
+//! Only a node with a lease gives that proof. The tables of any other node may be those of a forked log,
+//! which has removed a node that the majority still counts on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use tonic::{Code, Status};
 
 use crate::clock;
 use crate::event::Event;
-use crate::raft_node::REMOVAL_NOTICE;
+use crate::raft_node::{LeaseCell, REMOVAL_NOTICE};
 use crate::standing::Standing;
 use crate::state::Tables;
 use crate::types::NodeId;
@@ -42,6 +45,7 @@ fn proves_removal(status: &Status, node: NodeId) -> bool {
 pub(crate) struct Admission {
     id: NodeId,
     events: broadcast::Sender<Event>,
+    lease: LeaseCell,
     /// Removed nodes that still count in majorities. Messages are still exchanged with them.
     leaving: ArcSwap<BTreeSet<NodeId>>,
     is_reported: AtomicBool,
@@ -49,8 +53,9 @@ pub(crate) struct Admission {
 
 impl Admission {
     /// `events` gets the removal of the node `id`.
-    pub(crate) fn new(id: NodeId, events: broadcast::Sender<Event>) -> Admission {
-        Admission { id, events, leaving: ArcSwap::default(), is_reported: AtomicBool::new(false) }
+    pub(crate) fn new(id: NodeId, events: broadcast::Sender<Event>, lease: LeaseCell) -> Admission {
+        let is_reported = AtomicBool::new(false);
+        Admission { id, events, lease, leaving: ArcSwap::default(), is_reported }
     }
 
     /// Must be called whenever the members have changed.
@@ -67,7 +72,13 @@ impl Admission {
 
     /// Refuses a caller with a certificate of the cluster if its removal is committed.
     pub(crate) fn check_caller(&self, node: NodeId, tables: &Tables) -> Result<(), Status> {
-        if self.is_removed(node, tables) { Err(refusal(node)) } else { Ok(()) }
+        if !self.is_removed(node, tables) {
+            return Ok(());
+        }
+        if self.lease.is_valid(clock::now()) {
+            return Err(refusal(node));
+        }
+        Err(Status::permission_denied("not a member, as far as this node without a majority knows"))
     }
 
     /// Ends a stream that has outlived its sender's membership for [`REMOVED_RECEIVE`]. The stream keeps
@@ -107,6 +118,17 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::{FORMAT_VERSION, Node};
+
+    #[test]
+    fn a_node_without_a_lease_refuses_a_removed_caller_without_proof() {
+        let row = |id| (NodeId(id), Node::founder(format!("n{id}"), "a:1".into(), FORMAT_VERSION));
+        let tables = Tables::genesis(b"test", &[row(1), row(3)]);
+        let admission = Admission::new(NodeId(1), broadcast::channel(1).0, LeaseCell::default());
+        let status = admission.check_caller(NodeId(2), &tables).expect_err("it is refused");
+        assert!(!proves_removal(&status, NodeId(2)));
+        assert!(admission.check_caller(NodeId(3), &tables).is_ok());
+    }
 
     #[test]
     fn only_a_refusal_that_names_the_node_proves_its_removal() {

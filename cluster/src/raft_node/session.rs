@@ -18,6 +18,7 @@ use sbc_base::backoff::Backoff;
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 
+use super::stall::STALLED_AFTER;
 use super::{Committed, Output, ProposeError, RaftNode, Time};
 use crate::state::Origin;
 use crate::types::{CommandResult, DialogKey, NodeId, Rejection};
@@ -380,7 +381,9 @@ impl RaftNode {
         }
         let stalled = self.session.in_flight > 0
             && self.now.saturating_sub(self.session.progress_at) > self.session.backoff;
-        if stalled && !self.awaits_own_log() {
+        // A leader that cannot commit would append every copy, and could compact none of them.
+        let is_log_advancing = self.now < self.applied_at + STALLED_AFTER;
+        if stalled && (is_log_advancing || self.is_leader()) && !self.awaits_own_log() {
             self.counters.resent += 1;
             self.session.progress_at = self.now;
             self.session.backoff = Backoff::new(RESEND, RESEND * 8).after(self.session.backoff);

@@ -27,7 +27,7 @@ use super::{RaftNode, Time};
 use crate::types::NodeId;
 
 /// A follower is stalled after this time without progress. The leader appends an entry every second.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// Larger than a jumbo frame.
 const PROBE_BYTES: usize = 10_000;
 /// A link has failed once this many probes are unanswered. They take [`PROBES_WITHIN`], or a longer lease.

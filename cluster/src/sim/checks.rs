@@ -80,9 +80,7 @@ impl World {
         if rows > 9 {
             return Err(format!("node {id} knows {rows} members"));
         }
-        // Followers repeat their large writes for as long as a small MTU keeps the leader from committing.
-        let log_bytes_max = if self.has_large_writes { 2_048 * 1024 } else { 512 * 1024 };
-        if log_bytes > log_bytes_max || pending > 4_096 || waiting > 5_000 {
+        if log_bytes > 512 * 1024 || pending > 4_096 || waiting > 5_000 {
             return Err(format!("node {id} grows: {log_bytes}, {pending}, {waiting}"));
         }
         Ok(())

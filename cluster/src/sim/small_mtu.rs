@@ -142,3 +142,25 @@ fn the_holder_keeps_its_address_if_nobody_can_commit() {
         }
     }
 }
+
+#[test]
+fn a_follower_stops_repeating_its_writes_to_a_leader_that_cannot_commit() {
+    let mut world = World::calm(2, 3);
+    let (_, leader) = world.settle(true).expect("settles");
+    let follower = world.ids().into_iter().find(|id| *id != leader).expect("a follower");
+    world.ids().into_iter().for_each(|id| world.narrow_links_of(id));
+    world.narrow_links.remove(&(follower, leader));
+    world.write_large(follower).expect("invariants");
+    let resent =
+        |world: &World| world.hosts[&follower].core.as_ref().expect("it runs").counters().resent;
+    world.pass(4).expect("invariants");
+    let before = resent(&world);
+    world.pass(8).expect("invariants");
+    assert!(world.status(follower).pending > 0);
+    assert_eq!(resent(&world), before);
+
+    let waiting = world.status(leader).last;
+    world.narrow_links.clear();
+    world.pass(6).expect("invariants");
+    assert!(world.status(follower).applied > waiting);
+}

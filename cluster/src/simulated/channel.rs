@@ -18,7 +18,7 @@ use crate::channel::validity::{self, Faults, Times, Validity};
 use crate::channel::{FIRST_UPKEEP, UPKEEP_EVERY};
 use crate::clock;
 use crate::event::Event;
-use crate::raft_node::Time;
+use crate::raft_node::{LeaseCell, Time};
 use crate::state::Tables;
 use crate::types::NodeId;
 
@@ -83,13 +83,14 @@ impl Channel {
         tables: Arc<RwLock<Tables>>,
         certificate: Validity,
         seeds: BTreeSet<NodeId>,
+        lease: LeaseCell,
     ) -> Channel {
         let (events, reports) = broadcast::channel(1);
         let cluster_ms = tables.read().unix_ms();
         Channel {
             id,
             tables,
-            admission: Admission::new(id, events),
+            admission: Admission::new(id, events, lease),
             reports,
             own: Greeting {
                 process: Some(boot),

@@ -202,7 +202,8 @@ impl Member {
         let Volume { id, mut disk, certificate, seeds } = volume;
         let lease = LeaseCell::default();
         let core = open(config, id, &mut disk, &lease);
-        let mut channel = Channel::open((id, disk.boot), core.tables(), certificate, seeds);
+        let mut channel =
+            Channel::open((id, disk.boot), core.tables(), certificate, seeds, lease.clone());
         channel.set_peers(core.leaving());
         let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
