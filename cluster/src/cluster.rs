@@ -311,6 +311,7 @@ fn run(
                 seeds: config.origin.seeds().cloned(),
                 tables: Arc::clone(&tables),
                 mailbox: mailbox.clone(),
+                lease: lease.clone(),
                 events: events.clone(),
                 relayed: relayed.clone(),
                 snapshots: opened.snapshots.clone(),

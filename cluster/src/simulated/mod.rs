@@ -229,7 +229,8 @@ impl Member {
         let Volume { id, mut disk, certificate, network } = volume;
         let lease = LeaseCell::default();
         let core = open(config, id, &mut disk, &lease);
-        let mut channel = Channel::open((id, disk.boot), core.tables(), certificate, network);
+        let mut channel =
+            Channel::open((id, disk.boot), core.tables(), certificate, network, lease.clone());
         channel.set_peers(core.leaving());
         let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
