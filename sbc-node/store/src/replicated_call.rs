@@ -660,6 +660,7 @@ pub(crate) mod tests {
                 early: early.map(Box::new),
                 recording: recording.map(Box::new),
                 billing: Billing {
+                    skipped_trunks: Box::default(),
                     source,
                     takeovers: vec![7, 9],
                     silent_since_ms: Some(8),
