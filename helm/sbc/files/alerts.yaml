@@ -188,7 +188,7 @@ groups:
           runbook_url: docs/operation/runbook.md#sbccloudfailing
       # All alarms of `sbcctl status` that no other rule looks at.
       - alert: SbcAlarm
-        expr: sbc_alarms{kind!~"cloud|records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk|configuration|drift"} > 0
+        expr: sbc_alarms{kind!~"cloud|records|quorum|registration|trunk|calls|asr|mos|no-audio|node|certificate|recording-disk|configuration|drift"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

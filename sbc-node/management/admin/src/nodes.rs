@@ -175,6 +175,12 @@ async fn drain(context: Arc<Context>, request: pb::DrainRequest) -> Result<pb::D
         taken_back.map_err(|error| Status::unavailable(error.to_string()))?;
     }
     context.set_state(if undo { NodeState::Running } else { NodeState::Draining });
+    if !undo
+        && request.will_stop
+        && let Some(cluster) = &context.cluster
+    {
+        cluster.set_admission(sbc_cluster::Admission::Stopping);
+    }
     if !undo && awaits_cloud(&context) {
         tokio::spawn(close_after_cloud(Arc::clone(&context)));
     } else {

@@ -213,7 +213,8 @@ pub(super) async fn say_awaited_moves(
 pub(super) async fn switch(channel: Channel, undo: bool, json: bool) -> Done {
     let mut cluster = client!(ClusterClient, channel.clone());
     let moved = if undo { Ok(()) } else { give_up_addresses(&mut cluster).await };
-    let reply = client!(NodeClient, channel).drain(pb::DrainRequest { undo }).await?;
+    let reply =
+        client!(NodeClient, channel).drain(pb::DrainRequest { undo, will_stop: false }).await?;
     if let Err(status) = moved {
         eprintln!("sbcctl: {NOT_MOVED}: {}", status.message());
     }
@@ -287,7 +288,7 @@ pub(super) async fn begin(
         eprintln!("sbcctl: calls cannot be moved: {}", status.message());
     }
     // Refuse new calls last: a call that begins before the hand-over moves with the others.
-    node.drain(pb::DrainRequest { undo: false }).await?;
+    node.drain(pb::DrainRequest { undo: false, will_stop: false }).await?;
     Ok(can_move)
 }
 

@@ -392,7 +392,7 @@ mod tests {
     fn ladders_of_failed_bad_and_moved_calls_are_kept_and_a_share_of_the_others() {
         let good = json!({
             "answered": "2026-12-21T10:00:05.000Z", "duration_ms": 9_000, "ended_by": "caller",
-            "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
+            "b": { "trunk": "carrier" }, "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
         });
         let kept = |record: &Value, share| {
             let mut record = record.clone();

@@ -170,8 +170,9 @@ async fn switch_nodes(
         }
         check_residents(cell, name).await?;
     }
-    let switch =
-        async |channel| Ok(client!(NodeClient, channel).drain(pb::DrainRequest { undo }).await?);
+    let switch = async |channel| {
+        Ok(client!(NodeClient, channel).drain(pb::DrainRequest { undo, will_stop: false }).await?)
+    };
     let gaps = ask::each_node(cell, switch).await.gaps;
     gaps.report()?;
     if !gaps.silent.is_empty() {

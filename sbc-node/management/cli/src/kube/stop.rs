@@ -97,6 +97,8 @@ pub(super) async fn run(channel: Channel, stop: Stop) -> Done {
     match stop.fate {
         Fate::ComesBack => {
             let left = emptied(&mut node, &mut cluster, movable, until).await?;
+            // The last pod would otherwise hand its calls back to this one instead of ending them.
+            node.drain(pb::DrainRequest { undo: false, will_stop: true }).await?;
             stand_by(&mut cluster, until + stop.hangup_after + HANGUP_WITHIN).await;
             report(left, "drained")
         }

@@ -382,7 +382,8 @@ pub(crate) async fn drain(visit: Visitor, Form(drain): Form<Drain>) -> Response 
 
 async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
     let members = Members::ask(ask).await;
-    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false }))).await?;
+    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false, will_stop: false })))
+        .await?;
     if !members.has_heir(name) {
         return Ok(format!("Node {name} refuses new calls. Its calls stay until they end."));
     }
@@ -395,6 +396,7 @@ async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
 
 async fn end_drain(ask: &Ask, name: &str) -> Result<String, String> {
     // The node also takes its drain back in the cluster.
-    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: true }))).await?;
+    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: true, will_stop: false })))
+        .await?;
     Ok(format!("Node {name} takes calls again."))
 }

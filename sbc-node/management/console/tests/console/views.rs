@@ -27,7 +27,7 @@ const VIEWS: [(&str, &str); 37] = [
     ("/registrations", "connected to n2"),
     ("/bans?node=n2&page=2", "101 to 200 of 250 Previous Next"),
     ("/curves?period=7d", "Failed 2 NER 80.0 %"),
-    ("/quality?period=30d", "alpha 4.2 6 0 1.0 %"),
+    ("/quality?period=30d", "alpha 4.2 6 0 0 1.0 %"),
     ("/alarms", "Trunk gamma: all peers are down"),
     ("/nodes", "192.0.2.100 0 n2"),
     ("/nodes/n2", "If you drain it now 7 calls move to n1."),

@@ -14,7 +14,7 @@ use crate::sip::{HeaderName, Message, Method};
 
 /// The ways in which user 100 passes its call on.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum TransferKind {
     Park,
     ParkAndFetch,
     BlindToOutside,
@@ -23,8 +23,13 @@ enum Way {
     AsTarget,
 }
 
-const WAYS: [Way; 5] =
-    [Way::Park, Way::ParkAndFetch, Way::BlindToOutside, Way::AttendedToOutside, Way::AsTarget];
+const TRANSFER_KINDS: [TransferKind; 5] = [
+    TransferKind::Park,
+    TransferKind::ParkAndFetch,
+    TransferKind::BlindToOutside,
+    TransferKind::AttendedToOutside,
+    TransferKind::AsTarget,
+];
 
 /// A call of user 100: the INVITE that the carrier has answered, and the 200 that the phone has got.
 struct Outbound {
@@ -63,29 +68,29 @@ fn joins(c: &mut Centre, transferee: &Outbound, target: &Outbound) {
     refers(c, transferee, &uri);
 }
 
-fn passes_on(c: &mut Centre, call: &Outbound, way: Way) {
-    match way {
-        Way::Park => refers(c, call, "sip:701@a.example"),
-        Way::ParkAndFetch => {
+fn passes_on(c: &mut Centre, call: &Outbound, kind: TransferKind) {
+    match kind {
+        TransferKind::Park => refers(c, call, "sip:701@a.example"),
+        TransferKind::ParkAndFetch => {
             refers(c, call, "sip:701@a.example");
             assert_eq!(c.dials(A101, "701"), Some(200));
         }
-        Way::BlindToOutside => {
+        TransferKind::BlindToOutside => {
             refers(c, call, "sip:+4989222@a.example");
             carrier_answers(c);
         }
-        Way::AttendedToOutside => {
+        TransferKind::AttendedToOutside => {
             let other = calls_out(c, "+4989222");
             joins(c, call, &other);
         }
-        Way::AsTarget => {
+        TransferKind::AsTarget => {
             let other = calls_out(c, "+4989222");
             joins(c, &other, call);
         }
     }
     c.wait_s(1);
     let has_left = !c.got(Who::B, call.ok.call_id().unwrap(), "BYE").is_empty();
-    assert!(has_left && is_up(c, &call.invite), "{way:?}\n{}", c.h.w.ladder);
+    assert!(has_left && is_up(c, &call.invite), "{kind:?}\n{}", c.h.w.ladder);
 }
 
 fn is_up(c: &Centre, invite: &Message) -> bool {
@@ -129,34 +134,34 @@ fn with_prefix_limit(max_calls: u32) -> Settings {
 
 #[test]
 fn the_leg_counts_once_in_the_limit_of_its_prefix_until_it_ends() {
-    for way in WAYS {
+    for kind in TRANSFER_KINDS {
         for (is_moved, max_calls) in [(false, 1), (true, 1), (false, 2), (true, 2)] {
             let mut c = begin(with_prefix_limit(max_calls));
             let call = calls_out(&mut c, "+1212555");
-            passes_on(&mut c, &call, way);
+            passes_on(&mut c, &call, kind);
             if is_moved {
                 c.moves();
             }
-            assert_eq!(may_call_again(&mut c), max_calls == 2, "{way:?} {is_moved}");
+            assert_eq!(may_call_again(&mut c), max_calls == 2, "{kind:?} {is_moved}");
             carrier_hangs_up(&mut c, &call.invite);
-            assert!(may_call_again(&mut c), "{way:?} {is_moved}\n{}", c.h.w.ladder);
+            assert!(may_call_again(&mut c), "{kind:?} {is_moved}\n{}", c.h.w.ladder);
         }
     }
 }
 
 #[test]
 fn the_leg_counts_in_the_fraud_profile_of_its_caller_until_it_ends() {
-    for way in WAYS {
+    for kind in TRANSFER_KINDS {
         let concurrent = Threshold { warning: None, critical: Some(2) };
         let prefixes = vec!["+1".into()];
         let fraud = vec![FraudProfile { block: true, prefixes, concurrent, ..Default::default() }];
         let guard = Guard::new(GuardConfig { fraud, ..GuardConfig::default() }, Instant::now());
         let mut c = begin(Settings { guard: Some(Arc::new(guard)), ..hoster() });
         let call = calls_out(&mut c, "+1212555");
-        passes_on(&mut c, &call, way);
-        assert!(!may_call_again(&mut c), "{way:?}");
+        passes_on(&mut c, &call, kind);
+        assert!(!may_call_again(&mut c), "{kind:?}");
         carrier_hangs_up(&mut c, &call.invite);
-        assert!(may_call_again(&mut c), "{way:?}\n{}", c.h.w.ladder);
+        assert!(may_call_again(&mut c), "{kind:?}\n{}", c.h.w.ladder);
     }
 }
 
@@ -168,7 +173,7 @@ fn with_a_minute_for_phones() -> Settings {
 
 #[test]
 fn the_leg_keeps_the_max_duration_of_its_caller_unless_it_is_an_emergency_call() {
-    for way in WAYS {
+    for kind in TRANSFER_KINDS {
         for (is_moved, is_emergency) in [(false, false), (true, false), (false, true)] {
             let mut settings = with_a_minute_for_phones();
             if is_emergency {
@@ -178,14 +183,14 @@ fn the_leg_keeps_the_max_duration_of_its_caller_unless_it_is_an_emergency_call()
             let call = calls_out(&mut c, "+1212555");
             let answered_ms = c.now_ms();
             c.wait_s(20);
-            passes_on(&mut c, &call, way);
+            passes_on(&mut c, &call, kind);
             if is_moved {
                 c.moves();
             }
             c.wait_s((answered_ms + 59_000 - c.now_ms()) / 1_000);
-            assert!(is_up(&c, &call.invite), "{way:?}");
+            assert!(is_up(&c, &call.invite), "{kind:?}");
             c.wait_s(if is_emergency { 40 } else { 2 });
-            assert_eq!(is_up(&c, &call.invite), is_emergency, "{way:?}\n{}", c.h.w.ladder);
+            assert_eq!(is_up(&c, &call.invite), is_emergency, "{kind:?}\n{}", c.h.w.ladder);
         }
     }
 }
