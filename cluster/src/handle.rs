@@ -322,6 +322,15 @@ impl Handle {
         }
     }
 
+    /// Whether another member answers a new connection within a second. The tables and [`Handle::status`] show
+    /// a member as alive for a while after its machine has died. True in a simulation, which has no channel.
+    pub async fn answers(&self, member: NodeId) -> bool {
+        match &self.shared.channel {
+            Some(channel) => channel.answers(member).await,
+            None => true,
+        }
+    }
+
     /// The connections that members open with [`Handle::service_channel`], for a gRPC server of the
     /// edge. A connection may outlive its caller's membership. `None` after the first call, and on a
     /// node that does not listen.

@@ -82,19 +82,18 @@ fn calls_outlive_the_loss_of_each_of_two_nodes_and_a_far_witness() {
 
     cut_from_the_other_node(&three, first, second);
 
+    // The holder stops in order before the witness is declared down, and the other node carries on alone.
+    let holder = three.holder();
     three.kill_machine(WITNESS);
+    three.nodes[holder - 1].take().expect("the holder runs").stop();
+    let last = three.survivor(holder);
     wait_for("the alarm", LONG, || {
-        let alarms = three.node(first).try_ctl("status")?["alarms"].to_string();
+        let alarms = three.node(last).try_ctl("status")?["alarms"].to_string();
         alarms.contains(&format!("node n{WITNESS}: is down")).then_some(())
     });
     load.heard_again();
     let said = refusal_as_node(&three);
     assert!(said.contains("this member is a witness, but its file has witness = false"), "{said}");
-    // The holder stops in order while the witness is down, and the other node carries on alone.
-    let holder = three.holder();
-    three.nodes[holder - 1].take().expect("the holder runs").stop();
-    let last = three.survivor(holder);
-    load.heard_again();
     let status = three.node(last).ctl("cluster status");
     assert_eq!(status["nodes"][holder - 1]["role"], "learner");
     assert_eq!(status["quorum"], true);

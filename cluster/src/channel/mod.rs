@@ -56,7 +56,7 @@ pub(crate) mod validity;
 mod voter;
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -228,20 +228,21 @@ impl Channel {
                 return Err(StartError::Copy(original.to_string()));
             }
         }
-        Channel::listen(setup, files, current).map_err(failed)
+        let listener =
+            setup.streams.block_on(TcpListener::bind(setup.listen)).map_err(|error| {
+                StartError::Config(format!("cannot listen at {}: {error}", setup.listen))
+            })?;
+        Channel::listen(setup, listener, files, current).map_err(failed)
     }
 
     fn listen(
         setup: Setup,
+        listener: TcpListener,
         files: Files,
         current: Arc<CurrentCertificates>,
     ) -> Result<Self, PkiError> {
         let key = setup.key.as_ref().map(key::Proof::new).transpose()?.map(Arc::new);
         let server = auth::server_config(&current, Arc::clone(&setup.tables), key.clone())?;
-        let listener = setup
-            .streams
-            .block_on(TcpListener::bind(setup.listen))
-            .map_err(|e| PkiError::Io(Path::new(&setup.listen.to_string()).to_owned(), e))?;
         let (services, service_connections) = mpsc::channel(services::WAITING_MAX);
         let local = Arc::new(Local {
             id: setup.id,
@@ -360,6 +361,10 @@ impl Channel {
         if let Some(node) = node {
             self.local.learn(node, address);
         }
+    }
+
+    pub(crate) async fn answers(&self, node: NodeId) -> bool {
+        self.local.answers(node).await
     }
 
     pub(crate) fn status(&self) -> Vec<PeerStatus> {

@@ -59,6 +59,17 @@ impl Local {
         self.book.lock().working(&connected)
     }
 
+    /// Whether a peer answers now. Its connection may still look open after its machine has died.
+    pub(super) async fn answers(&self, node: NodeId) -> bool {
+        let Some(address) = self.address_of(node) else { return false };
+        peer::ask(node, &address, self.client_config()).await.is_some()
+    }
+
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        let book = self.book.lock();
+        book.peers().find(|(id, _)| *id == node).map(|(_, address)| address.to_owned())
+    }
+
     async fn search(self: &Arc<Self>, round: usize, seeds: Option<&Discovery>) {
         if self.connected_peers().len() == self.peers.lock().len() {
             return;
@@ -80,13 +91,10 @@ impl Local {
     /// Asks one connected member for its working addresses; each round asks the next one.
     async fn ask_for_addresses(&self, round: usize) -> Vec<String> {
         let connected = self.connected_peers();
-        let chosen = connected.iter().nth(round % connected.len().max(1));
-        let member = {
-            let book = self.book.lock();
-            let found = book.peers().find(|(id, _)| Some(id) == chosen);
-            found.map(|(id, address)| (id, address.to_owned()))
+        let Some(&node) = connected.iter().nth(round % connected.len().max(1)) else {
+            return Vec::new();
         };
-        let Some((node, address)) = member else { return Vec::new() };
+        let Some(address) = self.address_of(node) else { return Vec::new() };
         let reply = peer::ask(node, &address, self.client_config()).await;
         let pb::AskReply { mut peer_addresses, .. } = reply.unwrap_or_default();
         peer_addresses.truncate(Table::Nodes.rows_max());

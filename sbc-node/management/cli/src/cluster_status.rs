@@ -4,6 +4,7 @@
 //! majority. Without one, the output marks them as the last known values.
 
 use sbc_proto::admin::v1 as pb;
+use sbc_proto::words::MemberRole;
 
 use super::{cloud, output};
 use crate::terminal::Table;
@@ -14,6 +15,8 @@ const WITHOUT_MAJORITY: [&str; 4] = [
     "Otherwise start the missing members or repair the network, and compare this status on the others.",
     "If most members are lost for good, see `sbcctl cluster recover` in docs/operation/membership.md.",
 ];
+/// A member that stopped first has not seen the others give up their votes.
+const ONLY_VOTER: &str = "If two members were stopped in order, the third has become the only voter, whatever the roles above say: start it.";
 
 pub(super) fn print(reply: &pb::ClusterStatusReply) {
     println!("{}", headline(reply));
@@ -106,7 +109,14 @@ fn holder(reply: &pb::ClusterStatusReply, address: &pb::FloatingAddress) -> Stri
 /// Explains what the tables cannot show, and names the next step.
 fn notes(reply: &pb::ClusterStatusReply) -> Vec<String> {
     if !reply.quorum {
-        return WITHOUT_MAJORITY.map(str::to_owned).into();
+        let mut notes = Vec::from(WITHOUT_MAJORITY.map(str::to_owned));
+        let is_witness_or_learner = |node: &pb::ClusterNode| {
+            node.has_role(MemberRole::Witness) || node.has_role(MemberRole::Learner)
+        };
+        if reply.nodes.iter().any(is_witness_or_learner) {
+            notes.push(ONLY_VOTER.to_owned());
+        }
+        return notes;
     }
     let drained = reply.nodes.iter().filter(|node| !node.drain_reason.is_empty());
     let explain = |node: &pb::ClusterNode| {

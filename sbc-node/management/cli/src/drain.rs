@@ -24,6 +24,9 @@ const HAND_ON: Duration = Duration::from_secs(3);
 pub(super) const NO_MAJORITY: &str =
     "the cluster has no majority: this node is still a member, try again when more nodes are up";
 
+/// The reasons by which a node says that another member has not answered it at all.
+const NO_ANSWER: [&str; 2] = ["did not answer in time", "cannot be reached"];
+
 const NOT_MOVED: &str = "the node refuses new calls, but its floating addresses may stay with it";
 
 /// The options of a drain.
@@ -157,8 +160,15 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
     let mut node = client!(NodeClient, channel.clone());
     let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;
     let mut cluster = client!(ClusterClient, channel.clone());
+    let mut warning = None;
     let loss = match cluster.status(pb::ClusterStatusRequest {}).await {
-        Ok(status) => Loss::in_cluster(calls, status.get_ref(), &current_alarms(channel).await),
+        Ok(status) => {
+            let mut status = status.into_inner();
+            let reply = current_alarms(channel).await;
+            mark_lost_members(&mut status, &reply);
+            warning = vote_warning(&status);
+            Loss::in_cluster(calls, &status, &reply.alarms)
+        }
         // Only this code means that the node has no cluster.
         Err(error) if error.code() != tonic::Code::FailedPrecondition => return Err(error.into()),
         Err(_) if calls > 0 => Some(Loss::Calls(calls)),
@@ -173,26 +183,50 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
     if let Some(loss) = loss {
         return Err(Failure::Refused(loss.to_string()));
     }
-    warn_if_vote_is_needed(&mut cluster).await;
+    if let Some(warning) = warning {
+        eprintln!("sbcctl: {warning}");
+    }
     Order { wait: Duration::ZERO, leave: false, json }.say("can stop without a loss");
     Ok(())
 }
 
+/// Marks the members as down that do not answer, or that exchange no large messages with this node. The cluster
+/// needs some seconds to declare them down, and a stop within that time must not count on them.
+fn mark_lost_members(status: &mut pb::ClusterStatusReply, reply: &pb::AlarmsReply) {
+    let own = status.nodes.iter().find(|node| node.id == status.id);
+    let own_name = own.map(|node| node.name.clone()).unwrap_or_default();
+    let missing = reply.coverage.as_ref().map_or(&[][..], |coverage| &coverage.missing);
+    for node in status.nodes.iter_mut().filter(|node| node.name != own_name) {
+        let is_silent =
+            missing.iter().any(|it| it.node == node.name && NO_ANSWER.contains(&&*it.reason));
+        let text = format!("node {}: heartbeats pass", node.name);
+        let is_blocked = reply
+            .alarms
+            .iter()
+            .any(|alarm| alarm.node == own_name && alarm.text.starts_with(&text));
+        if is_silent || is_blocked {
+            MemberState::Down.as_str().clone_into(&mut node.state);
+        }
+    }
+}
+
 /// Empty at a release that cannot list them. Warns if some are missing.
-async fn current_alarms(channel: Channel) -> Vec<pb::AlarmEntry> {
+async fn current_alarms(channel: Channel) -> pb::AlarmsReply {
     let request = pb::AlarmsRequest { current: true, limit: 1_000, ..Default::default() };
     let reply = match client!(HistoryClient, channel).alarms(request).await {
         Ok(reply) => reply.into_inner(),
-        Err(error) if error.code() == tonic::Code::Unimplemented => return Vec::new(),
+        Err(error) if error.code() == tonic::Code::Unimplemented => {
+            return pb::AlarmsReply::default();
+        }
         Err(error) => {
             eprintln!("sbcctl: the links between the members are unknown: {}", error.message());
-            return Vec::new();
+            return pb::AlarmsReply::default();
         }
     };
-    for pb::UnsearchedNode { node, reason } in reply.coverage.unwrap_or_default().missing {
+    for pb::UnsearchedNode { node, reason } in reply.coverage.iter().flat_map(|it| &it.missing) {
         eprintln!("sbcctl: the links of {node} are unknown: it {reason}");
     }
-    reply.alarms
+    reply
 }
 
 /// Says for which moves in the cloud the drain waits, unless that was said the last time.
@@ -446,6 +480,27 @@ mod tests {
             let status = cluster(("voter", "up"), &others);
             let status = pb::ClusterStatusReply { dialogs: 5, can_give_up_vote: true, ..status };
             assert_eq!(Loss::in_cluster(0, &status, &[]), loss, "{others:?}");
+        }
+    }
+
+    #[test]
+    fn a_standby_that_is_silent_or_loses_large_packets_cannot_take_over() {
+        let silent = |reason: &str| {
+            let node = pb::UnsearchedNode { node: "n2".to_owned(), reason: reason.to_owned() };
+            let mut reply = pb::AlarmsReply::default();
+            reply.coverage.get_or_insert_default().missing.push(node);
+            reply
+        };
+        let (node, text) = ("n1".to_owned(), "node n2: heartbeats pass between".to_owned());
+        let alarms = vec![pb::AlarmEntry { node, text, ..Default::default() }];
+        for (reply, loss) in [
+            (silent("did not answer in time"), Some(Loss::Calls(2))),
+            (silent("keeps no history"), None),
+            (pb::AlarmsReply { alarms, ..Default::default() }, Some(Loss::Calls(2))),
+        ] {
+            let mut status = cluster(("leader", "up"), &[("voter", "up"), ("witness", "up")]);
+            mark_lost_members(&mut status, &reply);
+            assert_eq!(Loss::in_cluster(2, &status, &reply.alarms), loss, "{reply:?}");
         }
     }
 

@@ -33,8 +33,8 @@ fn remedy(peers: &[String]) -> String {
         "this node has other committed writes than {}, as after machines were restored from \
          snapshots. It takes no part in their cluster, and its files are kept. To keep their data, \
          stop this node, move its data directory away, and let it join again. To keep this node's \
-         data, stop all members, run `sbcctl cluster recover --data DIR` here, and let the others \
-         join with empty directories",
+         data, stop all members, run `sbcctl cluster recover --data DIR --calls drop` here, and let \
+         the others join with empty directories",
         peers.join(", ")
     )
 }

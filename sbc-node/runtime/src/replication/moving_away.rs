@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use sbc_cluster::{Command, NodeId, NodeState};
 use sbc_store::takeover::drained;
 
@@ -14,7 +15,8 @@ const HAND_ON: Duration = Duration::from_secs(1);
 const DECLARED_WITHIN: Duration = Duration::from_millis(500);
 /// The time that the leader may take to call on a drained node as the last resort.
 const LAST_RESORT_WITHIN: Duration = Duration::from_secs(1);
-/// The time that the leader may take to turn this member and an absent one into learners.
+/// The time that the leader may take to turn this member and an absent one into learners, once it has noticed
+/// the absence.
 const VOTE_GIVEN_UP_WITHIN: Duration = Duration::from_secs(5);
 
 impl Replication {
@@ -68,10 +70,10 @@ impl Replication {
     /// Waits until the others have a majority without this member, if the leader can bring that about
     /// (`votes.rs` in `sbc-cluster`). Warns if the stop costs them their majority.
     pub async fn give_up_vote(&self) {
-        let until = Instant::now() + VOTE_GIVEN_UP_WITHIN;
+        let until = Instant::now() + self.timing.handover + VOTE_GIVEN_UP_WITHIN;
         let has_witness = self.handle.read(|tables| tables.members().any(|(_, it)| it.witness));
         let mut look = tokio::time::interval(LOOK_EVERY);
-        while self.is_vote_needed() {
+        while self.is_vote_needed().await {
             if !has_witness || Instant::now() >= until {
                 tracing::warn!(
                     "the other members have no majority without this one: they give up their floating \
@@ -84,21 +86,20 @@ impl Replication {
     }
 
     /// Whether another node serves, and would have no majority without this member.
-    fn is_vote_needed(&self) -> bool {
+    async fn is_vote_needed(&self) -> bool {
         let status = self.handle.status();
         let (id, voters) = (self.handle.id(), &status.core.voters);
         if self.heir().is_none() || !voters.contains(&id) || self.taken.is_removed() {
             return false;
         }
-        // The tables show a member as alive for a moment after its process has ended.
-        let is_lost = |other| status.peers.iter().any(|peer| peer.node == other && !peer.connected);
         let staying = status.nodes.iter().filter(|(other, node)| {
             // A witness is drained only when it stops.
             let stays =
                 if node.witness { node.state == NodeState::Up } else { node.state.is_live() };
-            *other != id && voters.contains(other) && stays && !is_lost(*other)
+            *other != id && voters.contains(other) && stays
         });
-        2 * staying.count() <= voters.len()
+        let answers = join_all(staying.map(|(other, _)| self.handle.answers(*other))).await;
+        2 * answers.into_iter().filter(|answers| *answers).count() <= voters.len()
     }
 
     /// Waits for the leader to suspend the drain of another node, if only a drained one is left. It does
@@ -118,9 +119,11 @@ impl Replication {
     /// Another node that could take this one's calls now.
     fn heir(&self) -> Option<NodeId> {
         let id = self.handle.id();
+        // A node that gets no large messages would never learn of the calls.
+        let blocked = self.handle.status().core.blocked;
         let heir = self.handle.read(|tables| {
             let other = |(other, node): &(NodeId, &sbc_cluster::Node)| {
-                *other != id && node.voter && node.is_eligible()
+                *other != id && node.voter && node.is_eligible() && !blocked.contains(other)
             };
             tables.nodes().find(other).map(|(other, _)| other)
         });

@@ -51,6 +51,8 @@ pub fn why_unanswered(status: &Status) -> String {
         Code::Unimplemented => {
             "does not answer this question yet: it runs an earlier release".to_owned()
         }
+        // Only errors of the connection have a source.
+        _ if std::error::Error::source(status).is_some() => "cannot be reached".to_owned(),
         _ => status.message().to_owned(),
     }
 }
