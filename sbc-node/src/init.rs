@@ -383,7 +383,14 @@ impl Draft {
 
     fn next_steps(&self, file: &Path) {
         let shown = file.display();
+        let has = |start: &str| self.text.lines().any(|line| line.starts_with(start));
         say!("Next:");
+        // An exported document has no interfaces, so no node can run it.
+        if self.was_there && !has("[[interface]]") {
+            let fleet = if has("[fleet]") { " --fleet fleet.toml" } else { "" };
+            say!("  sbcctl{fleet} config apply {shown}");
+            return;
+        }
         say!("  sbc-node check {shown}");
         match file == Path::new("/etc/sbc/sbc.toml") {
             true => say!("  systemctl enable --now sbc"),
@@ -396,10 +403,7 @@ impl Draft {
             );
             return;
         }
-        let has = |start: &str| self.text.lines().any(|line| line.starts_with(start));
-        let is_export = !has("[[interface]]");
-        let needs_apply =
-            is_export || (has("configuration = \"cluster\"") && !has("apply-edits = true"));
+        let needs_apply = has("configuration = \"cluster\"") && !has("apply-edits = true");
         if has("[fleet]") {
             say!("If the fleet runs already:\n  sbcctl --fleet fleet.toml config apply {shown}");
         } else if needs_apply {

@@ -287,8 +287,8 @@ macro_rules! cdr_fields {
                 converted: Option<String> = sent.converted.map(|transcoding| transcoding.to_string()),
                 /// For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway). Otherwise `null`.
                 fax: Option<Fax> = sent.fax,
-                /// `true` if the SDPs never let this side send, as for the phones of a paging call. Otherwise
-                /// absent.
+                /// `true` if this side sent nothing and the last SDPs did not let it, as in a paging call.
+                /// Otherwise absent.
                 receive_only: bool = IfAny(sent.is_receive_only.then_some(true)),
             }
 

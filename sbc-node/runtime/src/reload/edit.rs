@@ -87,7 +87,9 @@ impl Reloader {
         let mut lines = change.changes;
         let losses = change.replay.map(|replay| replay.losses).unwrap_or_default();
         lines.extend(losses.iter().map(|loss| format!("loss: {loss}")));
-        lines.extend(change.notes);
+        // The reply to a reload lists the warnings of the routing check itself.
+        let is_routing = |note: &String| change.warnings.iter().any(|it| note.ends_with(it));
+        lines.extend(change.notes.into_iter().filter(|note| !is_routing(note)));
         lines.push(format!("version {} is in force", change.version));
         Ok(lines)
     }

@@ -24,6 +24,9 @@ use crate::versions::queue::ChangeQueue;
 use crate::versions::{EditedSections, Follower};
 use crate::{names, numbers};
 
+const IGNORED_SECTIONS: &str = "the file's shared sections are not in force, because the cluster has \
+    another version: `sbcctl config apply FILE` would replace it with them";
+
 /// The result of a reload.
 #[derive(Clone, Debug, Default)]
 pub struct ReloadResult {
@@ -208,7 +211,7 @@ impl Reloader {
             let prepared = own.loader.prepare(running, new)?;
             let mut changes = prepared.changes.clone();
             if edited == EditedSections::Refuse && sources.ignores_sections() {
-                changes.push("the file's shared sections are not in force".to_owned());
+                changes.push(IGNORED_SECTIONS.to_owned());
             }
             Ok((prepared, sources, changes))
         });

@@ -167,7 +167,8 @@ fn not_reloadable(old: &str, new: &str, path: &Path) -> String {
         if places.is_empty() { "a file that they name".to_owned() } else { places.join(", ") };
     format!(
         "the cluster keeps the shared sections, and a reload does not change them ({what}): run \
-         `sbcctl config apply {}` or remove them from the file, and reload again",
-        path.display()
+         `sbcctl config apply {path}` or remove them from the file, and reload again. `apply` discards \
+         the changes that this file lacks; `sbcctl config diff {path}` shows them",
+        path = path.display()
     )
 }

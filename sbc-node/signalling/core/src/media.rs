@@ -139,7 +139,7 @@ pub struct SideStats {
     pub fax: Option<FaxReport>,
     /// The last transcoding of the side's audio; added by the call.
     pub converted: Option<Transcoding>,
-    /// The SDPs never let this side send, as for the phones of a paging call; added by the call.
+    /// The side sent nothing, and the last SDPs did not let it, as in a paging call; added by the call.
     pub is_receive_only: bool,
 }
 

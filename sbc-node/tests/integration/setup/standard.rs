@@ -171,6 +171,14 @@ fn its_phones_can_be_edited_and_a_later_edit_of_their_entries_is_reported() {
     edit(&node, "name = \"101\"\n", "name = \"101\"\nlocked = true\n");
     succeeds(&node, "config reload");
     assert!(succeeds(&node, "users list").contains("configuration"));
+
+    // The reply names each effect of an edit once.
+    let barring = "[[route]]\nruri = \"+53\"\nreject = 403\n\n[cdr]";
+    edit(&node, "[cdr]", barring);
+    edit(&node, "domains = [", "domains = [\"new.example\", ");
+    let said = succeeds(&node, "config reload");
+    assert!(said.contains("do not work in \"new.example\""), "{said}");
+    assert_eq!(said.matches("does not bar calls to +53 from trunk \"pbx\"").count(), 1, "{said}");
 }
 
 #[test]

@@ -42,6 +42,13 @@ pub fn with_platform(
                 .to_owned(),
         );
     }
+    if entries(&table, "interface").next().is_none() {
+        return Err(
+            "a platform needs an interface with TLS, and an exported document has no interfaces: \
+                    add the platform to the node's own file"
+                .to_owned(),
+        );
+    }
     let pbx = pbx(&table);
     let secure = entries(&table, "interface").find(|one| listens(one, "tls://"));
     let secure = secure.and_then(|one| one.get("name")?.as_str());
@@ -164,6 +171,13 @@ mod tests {
         let two = two.unwrap();
         assert_eq!(two.matches("[[interface]]").count(), 2, "{two}");
         assert!(two.contains("\"+4930555\"") && two.contains("\"+4930556\""), "{two}");
+    }
+
+    #[test]
+    fn an_exported_document_gets_no_platform() {
+        let exported = &OWN[OWN.find("[[trunk]]").unwrap()..];
+        let refusal = with_platform(exported, "teams", PLATFORM, "").unwrap_err();
+        assert!(refusal.contains("has no interfaces"), "{refusal}");
     }
 
     #[test]

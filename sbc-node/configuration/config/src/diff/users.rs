@@ -1,5 +1,5 @@
 //! Names the users that differ although the documents do not show it: those of the users file. Also names
-//! edits of `[[user]]` that have no effect.
+//! edits of `[[user]]` that have no effect, and passwords that a new realm makes useless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,23 @@ const NAMES_MAX: usize = 10;
 pub(super) fn changes(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = unwritten_changes(old, new);
     changes.extend(overridden_edits(old, new));
+    changes.extend(outdated_passwords(old, new));
     changes
+}
+
+/// A password is stored as a hash with the realm, which is the first domain unless `realm` is set.
+fn outdated_passwords(old: &Config, new: &Config) -> Option<Change> {
+    let (before, after) = (old.registrar.as_ref()?, new.registrar.as_ref()?);
+    let former = &before.policy.auth.as_ref()?.realm;
+    let realm = &after.policy.auth.as_ref()?.realm;
+    if former == realm || after.policy.tenants || before.users.iter().next().is_none() {
+        return None;
+    }
+    let what = format!(
+        "passwords that were stored for the realm \"{former}\" do not work in \"{realm}\": add \
+         realm = \"{former}\" to [registrar] to keep them, or add the users and their passwords again"
+    );
+    Some(Change { place: "users".to_owned(), what, restart: false })
 }
 
 /// One line for each editable `[[user]]` that is added, changed or deleted, although the cluster has replaced it.

@@ -132,6 +132,8 @@ fn fault(prober: &Prober<'_>, call: Call<'_>, needs_route: bool) -> Option<Cause
                 (", where no user has that number".to_owned(), add_route)
             } else if ends_inside(prober, call, &trace) {
                 (", which has no route for them to a carrier".to_owned(), add_route)
+            } else if misses_emergency_route(prober, call, &trace) {
+                (", which is meant for other numbers".to_owned(), add_route)
             } else {
                 let sent = accidental_rewrite(prober, call, &trace)?;
                 let advice = "Exempt the emergency numbers from translate-in, strip, prepend and translate-out";
@@ -167,12 +169,32 @@ fn ends_inside(prober: &Prober<'_>, call: Call<'_>, trace: &Trace<'_>) -> bool {
         let (pbx, number) = (Caller::of_trunk(trunk), as_sent(trunk, called));
         !prober.callers.is_external(trunk) && !leaves(Call::new(&pbx, &number, call.unix_s))
     });
-    let takes_similar = |number: String| {
-        prober.trace(Call { number: &number, ..call }).winner().is_some_and(|(it, _)| it == route)
-    };
     is_dead_end
-        && similar_number(prober, call.number).is_some_and(takes_similar)
+        && takes_similar_number(prober, call, *route)
         && ordinary_numbers(prober).any(|number| leaves(Call { number: &number, ..call }))
+}
+
+/// Whether a general route keeps the call inside, although the caller has an emergency route to a carrier. That
+/// route then comes too late, or lacks this number.
+fn misses_emergency_route(prober: &Prober<'_>, call: Call<'_>, trace: &Trace<'_>) -> bool {
+    let Some((route, _)) = trace.winner() else { return false };
+    if !prober.goes_inside(trace) || !takes_similar_number(prober, call, *route) {
+        return false;
+    }
+    prober.config.routing.admission.emergency.iter().any(|number| {
+        let call = Call { number, ..call };
+        let all = prober.trace_until(call, |_, _| false);
+        all.matches.iter().any(|(index, decision)| {
+            prober.callers.is_outbound(decision) && !takes_similar_number(prober, call, *index)
+        })
+    })
+}
+
+/// Whether a route also matches an ordinary number that resembles the emergency number of the call.
+fn takes_similar_number(prober: &Prober<'_>, call: Call<'_>, route: usize) -> bool {
+    let Some(number) = similar_number(prober, call.number) else { return false };
+    let trace = prober.trace_until(Call { number: &number, ..call }, |index, _| index >= route);
+    trace.matches.iter().any(|(index, _)| *index == route)
 }
 
 /// Some public numbers, also for callers that may dial only their own country.

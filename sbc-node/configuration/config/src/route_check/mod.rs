@@ -16,6 +16,7 @@ mod prober;
 mod shapes;
 #[cfg(test)]
 mod tests;
+mod translated;
 mod users;
 
 use std::time::Instant;
@@ -47,6 +48,7 @@ pub fn check(config: &Config, rows: Option<&Rows>, scope: Scope) -> Findings {
         if scope == Scope::Rules {
             return;
         }
+        translated::check(prober, findings);
         did_routes::check(prober, findings);
         if let Some(registrar) = &config.registrar {
             users::check(prober, &registrar.users, findings);

@@ -106,7 +106,12 @@ fn check_names(
             let must_be_reached = name.is_alias || name.name.starts_with('+') || !is_owner_reached;
             let miss = miss.filter(|_| must_be_reached).or_else(|| probe.miss_from_inside(name));
             let miss = miss.or_else(|| probe.miss_from_carriers(name));
-            if let Some(miss) = miss.filter(|_| is_reported(name)) {
+            if !is_reported(name) {
+                continue;
+            }
+            if let Some(carrier) = probe.carrier_that_needs_plus(name) {
+                probe.report_missing_plus(name, carrier, findings);
+            } else if let Some(miss) = miss {
                 probe.report(name, &miss, findings);
             }
         }
@@ -266,6 +271,34 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         })
     }
 
+    /// A carrier that misses an alias such as `4930555106`, because its route to the users takes only E.164.
+    fn carrier_that_needs_plus(&self, name: &Name<'_>) -> Option<&Caller<'a>> {
+        if !name.is_alias || name.name.starts_with(['+', '0']) || !is_public_number(name.name) {
+            return None;
+        }
+        let with_plus = format!("+{}", name.name);
+        let needs_plus = |carrier: &Caller<'_>| {
+            self.prober.routes().any(|(_, RouteConfig { matches, .. })| {
+                let ruri = matches.ruri.as_ref();
+                matches.for_users
+                    && matches.trunks.contains(carrier.trunk.name())
+                    && ruri.is_some_and(|it| it.holds(&with_plus) && !it.holds(name.name))
+            })
+        };
+        let carriers = self.callers.iter().filter(|it| self.prober.callers.is_external(it.trunk));
+        let mut carriers = carriers.take(CARRIERS_MAX);
+        carriers.find(|it| self.miss(it, name, self.users).is_some() && needs_plus(it))
+    }
+
+    fn report_missing_plus(&self, name: &Name<'_>, carrier: &Caller<'_>, findings: &mut Findings) {
+        let cause = Cause {
+            before_subjects: format!("calls from {carrier} do not reach "),
+            after_subjects: ". Write DIDs in E.164, with + and the country code".to_owned(),
+            route: None,
+        };
+        findings.add(format!("name {}", name.address()), self.subject(name), cause);
+    }
+
     /// Whether a route bars the call on purpose, or sends it to a PBX that sends it back to the phones.
     fn is_intended(&self, name: &Name<'_>, miss: &Miss<'a>) -> bool {
         let Some((index, decision)) = miss.trace.winner() else { return false };
@@ -330,14 +363,18 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         })
     }
 
-    fn report(&self, name: &Name<'_>, miss: &Miss<'_>, findings: &mut Findings) {
+    fn subject(&self, name: &Name<'_>) -> String {
         let address = name.address();
         let kind = self.registrar.queues.kind(self.users.resolve(&address)).unwrap_or("user");
         let shown = if self.registrar.policy.tenants { &address } else { name.name };
-        let subject = match name.is_alias {
-            true => format!("alias {shown} of {kind} {}", name.owner),
-            false => format!("{kind} {shown}"),
-        };
+        if name.is_alias {
+            format!("alias {shown} of {kind} {}", name.owner)
+        } else {
+            format!("{kind} {shown}")
+        }
+    }
+
+    fn report(&self, name: &Name<'_>, miss: &Miss<'_>, findings: &mut Findings) {
         let winner = miss.trace.winner();
         let route = winner.map(|(index, _)| *index);
         let phones = self.registrar.trunks.first().map_or("", |trunk| trunk);
@@ -353,7 +390,7 @@ impl<'p, 'a> NameProbe<'p, 'a> {
         let before_subjects = format!("calls from {} to ", miss.caller);
         let after_subjects = format!(" {}{advice}", self.prober.describe(winner));
         let cause = Cause { before_subjects, after_subjects, route };
-        findings.add(format!("name {address}"), subject, cause);
+        findings.add(format!("name {}", name.address()), self.subject(name), cause);
     }
 }
 

@@ -229,6 +229,7 @@ fn target(route: &pb::RouteInfo) -> Inline {
     let target = match route.target.as_str() {
         "" if route.redirects && route.prefixes == 0 => text("its own URI"),
         "" => text(format!("by prefix, {} listed", words::count(route.prefixes))),
+        "(numbers)" => link("/numbers", "as listed in Numbers"),
         name if route.members.is_empty() => link(address::trunk(name), name),
         name => text(format!("group {name}")),
     };

@@ -156,6 +156,8 @@ async fn a_user_gets_the_algorithms_of_the_others_and_keeps_its_default_addresse
         assert_eq!(request.aliases.unwrap().items, ["8"]);
         Ok(pb::PutUserReply::default())
     });
+    let spaced = [("name", "11"), ("password", " pass "), ("alias", "+49 30 555")];
+    browser.submit("/edit/user", &spaced).await.says(400, "without spaces");
     let new = [("name", "11"), ("password", " pass "), ("alias", "+4930, 7")];
     browser.submit("/edit/user", &new).await.says(200, "User 11 is saved.");
     let seen = opened(&mut browser, "/edit/user?name=10").await;

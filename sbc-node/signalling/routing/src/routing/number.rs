@@ -10,6 +10,7 @@ use super::RouteQuery;
 use super::destination::Destination;
 use super::rates::{Deck, Price};
 use super::trunk::TrunkConfig;
+use crate::registrar::is_public_number;
 use crate::sip::{bare_user, unescaped};
 
 /// A field that a translation can change.
@@ -93,6 +94,18 @@ impl Numbers {
             asserts_other: false,
             is_apart: false,
         };
+        for (field, number) in
+            [(Field::RequestUri, &mut numbers.ruri), (Field::To, &mut numbers.to)]
+        {
+            if query.foreign.contains(&field)
+                && let Some(digits) = without_separators(number, &source.translate_in, field)
+                && !query.known_users.is_some_and(|known| {
+                    known.has(query.tenant.or(query.scope), number, query.ruri_host)
+                })
+            {
+                *number = digits;
+            }
+        }
         // The message keeps a service URN unchanged, so the URN must be translated each time.
         let urn = [Field::RequestUri, Field::To];
         let urn = if is_service(&numbers.ruri) { &urn[..] } else { &[] };
@@ -201,6 +214,22 @@ impl Numbers {
     }
 }
 
+/// The digits of a public number that was dialled with separators but without `user=phone`, such as
+/// `0053-7123-4567`. Carriers connect it, so barring must see it. A name such as `100-2` is no public number:
+/// that needs the international prefix 00, or a translation that matches only the digits.
+fn without_separators(user: &str, rules: &[Translation], field: Field) -> Option<String> {
+    let is_separator = |c: char| matches!(c, '-' | '.' | '(' | ')' | ' ');
+    if !user.contains(is_separator) {
+        return None;
+    }
+    let digits: String = user.chars().filter(|c| !is_separator(*c)).collect();
+    if !is_public_number(&digits) || matching_rule(rules, field, user).is_some() {
+        return None;
+    }
+    let is_public = digits.starts_with("00") || matching_rule(rules, field, &digits).is_some();
+    is_public.then_some(digits)
+}
+
 /// Whether a user part is a service URN, which replaces the whole URI in a message.
 pub fn is_service(user: &str) -> bool {
     user.starts_with("urn:service:")
@@ -232,14 +261,21 @@ impl Emergency {
 
 /// Applies the first rule that matches a number.
 pub fn apply(rules: &[Translation], field: Field, user: &mut String) {
-    let rule = rules.iter().find(|r| {
+    if let Some(rule) = matching_rule(rules, field, user) {
+        *user = unescaped(&rule.pattern.replace(user, &*rule.replace)).into_owned();
+    }
+}
+
+fn matching_rule<'r>(
+    rules: &'r [Translation],
+    field: Field,
+    user: &str,
+) -> Option<&'r Translation> {
+    rules.iter().find(|r| {
         ((r.fields.is_empty() && field != Field::ReferTo) || r.fields.contains(&field))
             && r.pattern.is_match(user)
             && r.when.iter().all(|condition| condition.is_match(user))
-    });
-    if let Some(rule) = rule {
-        *user = unescaped(&rule.pattern.replace(user, &*rule.replace)).into_owned();
-    }
+    })
 }
 
 #[cfg(test)]
@@ -274,6 +310,22 @@ mod tests {
         assert_eq!(n.from, "+4930123");
         assert_eq!(n.to, "+4930456");
         assert_eq!(n.pai.as_deref(), Some("+49089"));
+    }
+
+    #[test]
+    fn a_public_number_loses_its_separators_without_user_phone_but_a_name_does_not() {
+        let rules = [rule(&[], r"^0(\d+)$", "+49$1"), rule(&[], r"^(\d{10})$", "+1$1")];
+        for (dialled, digits) in [
+            ("00-53-7123-4567", Some("005371234567")),
+            ("030 123456", Some("030123456")),
+            ("(212)555-0123", Some("2125550123")),
+            ("010-2", None),
+            ("4711000-12", None),
+            ("0a30-123456", None),
+        ] {
+            let found = without_separators(dialled, &rules, Field::RequestUri);
+            assert_eq!(found.as_deref(), digits, "{dialled}");
+        }
     }
 
     #[test]

@@ -413,10 +413,14 @@ impl Table {
             },
             |old| old.state.clone(),
         );
+        // Only a probe brings a peer up again, so the results of probes end with the probing.
+        let stops_probing =
+            config.probe.is_none() && old.is_some_and(|old| old.config.probe.is_some());
+        let with_health = if stops_probing { None } else { old };
         let health = config
             .peers
             .iter()
-            .map(|peer| old.and_then(|o| o.health_of(peer)).unwrap_or_default())
+            .map(|peer| with_health.and_then(|o| o.health_of(peer)).unwrap_or_default())
             .collect();
         let registrations = config
             .register

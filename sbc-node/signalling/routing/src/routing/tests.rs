@@ -350,6 +350,18 @@ fn emergency_calls_pass_every_limit_and_are_counted() {
 }
 
 #[test]
+fn a_peer_that_is_down_gets_calls_again_once_it_is_no_longer_probed() {
+    let policy = ProbePolicy { down_after: 1, ..ProbePolicy::default() };
+    let mut probing = config();
+    probing.trunks.iter_mut().for_each(|trunk| trunk.probe = Some(policy));
+    let mut routing = build(probing);
+    get(&routing, "one").peer_health(0).unwrap().probed(&policy, false);
+    let table = Table::build(config(), Some(routing.table()), Instant::now()).unwrap();
+    routing.reload(Arc::new(table));
+    assert_eq!(get(&routing, "one").peer_health(0).unwrap().state(), PeerHealth::Unknown);
+}
+
+#[test]
 fn a_reload_keeps_counters_health_and_ids_by_name() {
     let mut routing = build(config());
     let (now, pbx, one) = (Instant::now(), get(&routing, "pbx"), get(&routing, "one"));

@@ -141,11 +141,10 @@ impl<'p, 'a> Intent<'p, 'a> {
         }
         // Any other rule without a source also matches inbound calls, which it need not bar.
         let is_outbound = !is_from_outside && callers.is_external(trunk);
-        let is_inbound = is_from_outside && !callers.is_external(trunk);
         is_named
             || is_outbound
             || leak.caller.trunk.config.users
-            || (!is_inbound && survey.guarded_targets.contains(target))
+            || (!leak.is_inbound(self.prober) && survey.guarded_targets.contains(target))
     }
 
     /// Whether the call goes to a PBX, and the rule bars it when the PBX sends it on to a carrier.

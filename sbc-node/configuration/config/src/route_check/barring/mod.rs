@@ -119,6 +119,12 @@ impl<'a> Leak<'a> {
             is_shadowed: false,
         })
     }
+
+    fn is_inbound(&self, prober: &Prober<'_>) -> bool {
+        let callers = &prober.callers;
+        callers.is_external(self.caller.trunk)
+            && self.target.as_ref().is_some_and(|(_, trunk)| !callers.is_external(trunk))
+    }
 }
 
 /// The results of all witness calls for one rule.
@@ -154,10 +160,17 @@ pub(super) fn check(prober: &Prober<'_>, findings: &mut Findings) {
         };
         probe.run();
         steps_left -= allowed - prober.steps_left();
-        for leak in &probe.survey.leaks {
-            if intent.is_mistake(rule, leak, &probe.survey) {
-                report(prober, rule, leak, findings);
-            }
+        let leaks = probe.survey.leaks.iter();
+        let mut mistakes: Vec<_> =
+            leaks.filter(|leak| intent.is_mistake(rule, leak, &probe.survey)).collect();
+        // A rule for called numbers is about outbound calls, if it misses any of those.
+        let is_from_inside = |leak: &&Leak<'_>| !prober.callers.is_external(leak.caller.trunk);
+        if rule.names_numbers && mistakes.iter().any(is_from_inside) {
+            let sources = &rule.route.matches.trunks;
+            mistakes.retain(|leak| !leak.is_inbound(prober) || !sources.is_empty());
+        }
+        for leak in mistakes {
+            report(prober, rule, leak, findings);
         }
     }
 }

@@ -188,3 +188,9 @@ fn barring_may_apply_behind_the_pbx_and_list_spellings_of_other_countries() {
         ],
     );
 }
+
+#[test]
+fn a_rule_that_bars_nothing_is_not_also_reported_for_inbound_calls() {
+    let found = warnings(&office(NORMALISED, &format!("{OUT} / {IN} / {BAR}"), ""));
+    assert!(found.len() == 1 && !found[0].contains("\"carrier\""), "{found:?}");
+}

@@ -215,3 +215,63 @@ fn a_did_that_only_one_of_two_carriers_reaches_is_found() {
         ],
     );
 }
+
+#[test]
+fn a_general_route_must_not_take_the_calls_of_an_emergency_route() {
+    let sos = "ruri-regex = '^(110|112)$'; target = 'carrier'";
+    let extensions = "source = 'phones'; ruri-regex = '^1\\d\\d$'; target = 'pbx'";
+    let rest = "source = 'phones'; target = 'pbx' / source = 'pbx'; target = 'carrier'";
+    let listed = |numbers: &str| format!("[admission]\nemergency = [{numbers}]\n");
+    assert_warnings(
+        NORMALISED,
+        &listed("'110', '112'"),
+        &[
+            (&format!("{extensions} / {sos} / {rest}"), "which is meant for other numbers"),
+            (&format!("{sos} / {extensions} / {rest}"), ""),
+            (rest, ""),
+        ],
+    );
+    let routes = format!("{sos} / {rest}");
+    assert_warnings(NORMALISED, &listed("'112', '19222'"), &[(&routes, "to 19222 from")]);
+}
+
+#[test]
+fn a_condition_in_the_form_that_translate_in_rewrites_is_found() {
+    let from_pbx = |keys: &str| format!("source = 'pbx'; {keys} / {OUT}");
+    assert_warnings(
+        NORMALISED,
+        "",
+        &[
+            (
+                &from_pbx("ruri = '0171'; target = 'boss'"),
+                "route \"route-1\" gets no calls to 0171, because translate-in rewrites these numbers first. Write +49171",
+            ),
+            (&from_pbx("ruri-regex = '^030555300$'; target = 'boss'"), "Write +4930555300 instead"),
+            (&from_pbx("from = '040222'; reject = 403"), "gets no calls from 040222"),
+            (&from_pbx("ruri = ['0171', '+49171']; target = 'boss'"), ""),
+            (&from_pbx("ruri = ['0', '+']; target = 'boss'"), ""),
+            (&format!("source = ['pbx', 'carrier']; ruri = '0171'; target = 'boss' / {OUT}"), ""),
+        ],
+    );
+    let limit = |prefix: &str| {
+        format!(
+            "[[admission.limit]]\nname = 'l'\nby = 'prefix'\nprefixes = '{prefix}'\nmax-calls = 1\n"
+        )
+    };
+    assert_warnings(NORMALISED, &limit("0900"), &[(OUT, "limit \"l\" counts no calls to 0900")]);
+    assert_warnings(NORMALISED, &limit("+49900"), &[(OUT, "")]);
+    let national = format!("{OUT}; ruri = '+49'; strip = 3; prepend = '0'");
+    assert_warnings(NORMALISED, &limit("0900"), &[(&national, "")]);
+}
+
+#[test]
+fn a_did_without_its_plus_is_found_if_the_carriers_route_needs_it() {
+    let routes = |keys: &str| {
+        format!("source = 'pbx'; {USERS} / source = 'carrier'; {keys}{USERS} / target = 'pbx'")
+    };
+    assert_warnings(
+        NORMALISED,
+        &user("106", "aliases = '4930555106'"),
+        &[(&routes("ruri = '+'; "), "do not reach alias 4930555106"), (&routes(""), "")],
+    );
+}

@@ -143,7 +143,7 @@ fn span(text: &str) -> String {
 }
 
 /// Blanks separate extensions, but are a part of a public number.
-fn parties(text: &str) -> Vec<String> {
+pub(super) fn parties(text: &str) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     for item in items(text) {
         let mut is_in_number = false;

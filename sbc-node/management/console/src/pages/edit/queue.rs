@@ -56,7 +56,7 @@ const QUEUE_FIELDS: &[Field] = &[
     )
     .of(SOUND),
     Field::text("accept-key", "Digit that accepts", "Default: `1`"),
-    Field::text("music", "Music on hold", "Played while callers wait.")
+    Field::text("music", "Music on hold", "Required. Upload a sound under Queues first.")
         .of(SOUND)
         .begins("Announcements"),
     Field::text("greeting", "Greeting", "Callers hear it to its end first.").of(SOUND),

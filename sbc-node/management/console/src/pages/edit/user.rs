@@ -6,6 +6,7 @@ use sbc_sip::digest::Algorithm;
 use tonic::Status;
 
 use super::field::{Field, Kind, NAME, Values};
+use super::notation::parties;
 use super::{Original, Refusal, SAVE_WITHIN, Subject};
 use crate::ask::{Ask, rpc};
 
@@ -50,6 +51,11 @@ impl Subject for User {
         typed: &Values,
         stored: Option<&Original>,
     ) -> Result<Vec<String>, Refusal> {
+        // A DID such as `+49 30 555103` would otherwise become three aliases.
+        if let Some(number) = parties(typed.get("alias")).iter().find(|it| it.contains(' ')) {
+            let why = format!("write {number:?} without spaces, and separate numbers with commas");
+            return Err(Refusal::Field("alias", why));
+        }
         match stored {
             Some(stored) => change(ask, typed, &stored.values).await,
             None => add(ask, typed).await,

@@ -52,6 +52,23 @@ fn audio_is_missing_only_from_a_side_that_had_the_time_and_the_right_to_send() {
 }
 
 #[test]
+fn a_call_that_is_on_hold_from_its_answer_has_no_missing_audio() {
+    let mut w = World::new();
+    let text = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &text);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let ok = w.a_confirms();
+    w.a_sends(&ok, "INVITE", 102, &sdp(&SDP_A.replace("sendrecv", "inactive")));
+    let hold = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &hold, 200, "bobtag", &sdp(&format!("{SDP_B}a=inactive\n")));
+    w.a_sends(&ok, "ACK", 102, "");
+    w.ms(5_000);
+    w.a_sends(&ok, "BYE", 103, "");
+    assert_eq!(missing(&w.cdrs[0]), [""; 0]);
+}
+
+#[test]
 fn a_stream_that_the_answer_has_rejected_has_no_missing_audio() {
     let mut w = World::new();
     let (audio, fax) = ("m=audio 0 RTP/AVP 0\n", "m=image 4002 udptl t38\n");
