@@ -53,7 +53,7 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
     let until = Instant::now() + order.wait;
     let mut node = client!(NodeClient, channel.clone());
     let mut cluster = client!(ClusterClient, channel);
-    let clustered = begin(&mut node, &mut cluster, true, until).await?;
+    let clustered = begin(&mut node, &mut cluster, DrainPurpose::Maintenance, until).await?;
     let mut awaited = Vec::new();
     loop {
         let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;
@@ -164,7 +164,18 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
     let loss = match cluster.status(pb::ClusterStatusRequest {}).await {
         Ok(status) => {
             let mut status = status.into_inner();
-            let reply = current_alarms(channel).await;
+            let mut reply = current_alarms(channel.clone()).await;
+            // A member that was only busy gets a second chance.
+            if status
+                .nodes
+                .iter()
+                .any(|node| !node.is(MemberState::Down) && is_silent(node, &reply))
+            {
+                reply = current_alarms(channel).await;
+            }
+            for pb::UnsearchedNode { node, reason } in unanswered(&reply) {
+                eprintln!("sbcctl: the links of {node} are unknown: it {reason}");
+            }
             mark_lost_members(&mut status, &reply);
             warning = vote_warning(&status);
             Loss::in_cluster(calls, &status, &reply.alarms)
@@ -195,38 +206,38 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
 fn mark_lost_members(status: &mut pb::ClusterStatusReply, reply: &pb::AlarmsReply) {
     let own = status.nodes.iter().find(|node| node.id == status.id);
     let own_name = own.map(|node| node.name.clone()).unwrap_or_default();
-    let missing = reply.coverage.as_ref().map_or(&[][..], |coverage| &coverage.missing);
     for node in status.nodes.iter_mut().filter(|node| node.name != own_name) {
-        let is_silent =
-            missing.iter().any(|it| it.node == node.name && NO_ANSWER.contains(&&*it.reason));
         let text = format!("node {}: heartbeats pass", node.name);
         let is_blocked = reply
             .alarms
             .iter()
             .any(|alarm| alarm.node == own_name && alarm.text.starts_with(&text));
-        if is_silent || is_blocked {
+        if is_silent(node, reply) || is_blocked {
             MemberState::Down.as_str().clone_into(&mut node.state);
         }
     }
 }
 
-/// Empty at a release that cannot list them. Warns if some are missing.
+fn is_silent(node: &pb::ClusterNode, reply: &pb::AlarmsReply) -> bool {
+    unanswered(reply).any(|it| it.node == node.name && NO_ANSWER.contains(&&*it.reason))
+}
+
+/// The members whose alarms a reply lacks.
+fn unanswered(reply: &pb::AlarmsReply) -> impl Iterator<Item = &pb::UnsearchedNode> {
+    reply.coverage.iter().flat_map(|coverage| &coverage.missing)
+}
+
+/// Empty at a release that cannot list them.
 async fn current_alarms(channel: Channel) -> pb::AlarmsReply {
     let request = pb::AlarmsRequest { current: true, limit: 1_000, ..Default::default() };
-    let reply = match client!(HistoryClient, channel).alarms(request).await {
+    match client!(HistoryClient, channel).alarms(request).await {
         Ok(reply) => reply.into_inner(),
-        Err(error) if error.code() == tonic::Code::Unimplemented => {
-            return pb::AlarmsReply::default();
-        }
+        Err(error) if error.code() == tonic::Code::Unimplemented => pb::AlarmsReply::default(),
         Err(error) => {
             eprintln!("sbcctl: the links between the members are unknown: {}", error.message());
-            return pb::AlarmsReply::default();
+            pb::AlarmsReply::default()
         }
-    };
-    for pb::UnsearchedNode { node, reason } in reply.coverage.iter().flat_map(|it| &it.missing) {
-        eprintln!("sbcctl: the links of {node} are unknown: it {reason}");
     }
-    reply
 }
 
 /// Says for which moves in the cloud the drain waits, unless that was said the last time.
@@ -302,14 +313,25 @@ async fn begin_move(cluster: &mut ClusterClient<Channel>) -> Result<(), tonic::S
     cluster.drain(pb::ClusterDrainRequest { node: 0, undo: false }).await.map(drop)
 }
 
-/// Makes the node refuse new calls. With `moves`, the other nodes begin to take over its calls.
-/// Returns whether there are nodes that can.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DrainPurpose {
+    /// The other nodes take over the calls. The node remains their last resort.
+    Maintenance,
+    /// The same, but the process is about to end, so the node must get no calls back.
+    Stop,
+    /// The node keeps its calls and takes those of the others, because it is the last one to stop.
+    Outlast,
+}
+
+/// Makes the node refuse new calls, and begins the move of its calls. Returns whether there are nodes that can
+/// take them.
 pub(super) async fn begin(
     node: &mut NodeClient<Channel>,
     cluster: &mut ClusterClient<Channel>,
-    moves: bool,
+    purpose: DrainPurpose,
     until: Instant,
 ) -> Result<bool, Failure> {
+    let moves = purpose != DrainPurpose::Outlast;
     if moves {
         hand_leadership_on(cluster, until).await;
     }
@@ -322,7 +344,7 @@ pub(super) async fn begin(
         eprintln!("sbcctl: calls cannot be moved: {}", status.message());
     }
     // Refuse new calls last: a call that begins before the hand-over moves with the others.
-    node.drain(pb::DrainRequest { undo: false, will_stop: false }).await?;
+    node.drain(pb::DrainRequest { undo: false, will_stop: purpose == DrainPurpose::Stop }).await?;
     Ok(can_move)
 }
 

@@ -287,7 +287,7 @@ macro_rules! cdr_fields {
                 converted: Option<String> = sent.converted.map(|transcoding| transcoding.to_string()),
                 /// For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway). Otherwise `null`.
                 fax: Option<Fax> = sent.fax,
-                /// `true` if this side sent nothing and the last SDPs did not let it, as in a paging call.
+                /// `true` if this side sent nothing and the last SDPs expected nothing, as in a paging call or on hold.
                 /// Otherwise absent.
                 receive_only: bool = IfAny(sent.is_receive_only.then_some(true)),
             }

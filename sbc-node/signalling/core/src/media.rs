@@ -139,7 +139,7 @@ pub struct SideStats {
     pub fax: Option<FaxReport>,
     /// The last transcoding of the side's audio; added by the call.
     pub converted: Option<Transcoding>,
-    /// The side sent nothing, and the last SDPs did not let it, as in a paging call; added by the call.
+    /// The side sent nothing, and the last SDPs expected nothing, as in a paging call or on hold; added by the call.
     pub is_receive_only: bool,
 }
 

@@ -133,7 +133,8 @@ fn fault(prober: &Prober<'_>, call: Call<'_>, needs_route: bool) -> Option<Cause
             } else if ends_inside(prober, call, &trace) {
                 (", which has no route for them to a carrier".to_owned(), add_route)
             } else if misses_emergency_route(prober, call, &trace) {
-                (", which is meant for other numbers".to_owned(), add_route)
+                let advice = format!("{add_route}, even if they shall stay inside");
+                (", which is meant for other numbers".to_owned(), advice)
             } else {
                 let sent = accidental_rewrite(prober, call, &trace)?;
                 let advice = "Exempt the emergency numbers from translate-in, strip, prepend and translate-out";

@@ -42,10 +42,14 @@ fn check_route(prober: &Prober<'_>, index: usize, route: &RouteConfig, findings:
         let mut shapes = Shape::all_of(condition);
         shapes.retain(|shape| !shape.stem.is_empty() && !shape.stem.starts_with('+'));
         for shape in shapes {
-            let mut stems = prober
-                .callers
-                .of_route(index, matches)
-                .map(|caller| missed_stem(prober, caller.trunk, field, condition, &shape));
+            if prober.must_stop() {
+                return;
+            }
+            // A route that strips its prefix expects a whole number behind it.
+            let is_public = shape.stem.len() >= PUBLIC_STEM_MIN && route.strip == 0;
+            let mut stems = prober.callers.of_route(index, matches).map(|caller| {
+                missed_stem(prober, caller.trunk, field, condition, &shape, is_public)
+            });
             // A trunk without that translation needs the condition as it is.
             let Some(Some(translated)) = stems.next() else { continue };
             if !stems.all(|stem| stem.is_some()) {
@@ -81,8 +85,9 @@ fn check_limits(prober: &Prober<'_>, findings: &mut Findings) {
                 };
                 is_counted |= trunks.iter().any(|trunk| condition.holds(&as_sent(trunk, called)));
                 let field = Field::RequestUri;
-                translated = translated
-                    .or_else(|| missed_stem(prober, caller.trunk, field, &condition, &shape));
+                translated = translated.or_else(|| {
+                    missed_stem(prober, caller.trunk, field, &condition, &shape, false)
+                });
             }
             if !is_counted && let Some(translated) = translated {
                 let cause = Cause {
@@ -97,12 +102,14 @@ fn check_limits(prober: &Prober<'_>, findings: &mut Findings) {
 }
 
 /// The stem of a shape after the trunk's `translate-in`, if the condition no longer holds for its numbers then.
+/// `is_public` says that one such number suffices.
 fn missed_stem(
     prober: &Prober<'_>,
     trunk: &Trunk,
     field: Field,
     condition: &UserMatch,
     shape: &Shape,
+    is_public: bool,
 ) -> Option<String> {
     prober.spend(VARIANTS);
     let miss = |dialled: String| {
@@ -114,8 +121,11 @@ fn missed_stem(
         let tail = dialled.strip_prefix(&shape.stem)?;
         translated.strip_suffix(tail).map(str::to_owned)
     };
-    let mut misses = (0..VARIANTS).map(|variant| miss(shape.number(variant)));
-    if shape.stem.len() >= PUBLIC_STEM_MIN {
+    // A further 0 would turn the prefix 0 into 00, and 00 into no number at all.
+    let adds_zero = |number: &String| number[shape.stem.len()..].starts_with('0');
+    let numbers = (0..VARIANTS).map(|variant| shape.number(variant));
+    let mut misses = numbers.filter(|number| !adds_zero(number)).map(miss);
+    if is_public {
         return misses.find_map(|stem| stem).or_else(|| miss(shape.stem.clone()));
     }
     misses.collect::<Option<Vec<String>>>()?.pop()

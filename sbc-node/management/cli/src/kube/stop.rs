@@ -11,7 +11,7 @@ use sbc_proto::words::{MemberRole, MemberState};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use super::super::drain::{LOOK_EVERY, begin, leave, say_awaited_moves};
+use super::super::drain::{DrainPurpose, LOOK_EVERY, begin, leave, say_awaited_moves};
 use super::super::run::Done;
 use super::{Failure, Fate};
 
@@ -92,13 +92,14 @@ pub(super) async fn run(channel: Channel, stop: Stop) -> Done {
     let until = begun + stop.wait;
     let mut node = client!(NodeClient, channel.clone());
     let mut cluster = client!(ClusterClient, channel);
-    let keeps = matches!(stop.fate, Fate::Keeps { .. });
-    let movable = begin(&mut node, &mut cluster, !keeps, until).await?;
+    let purpose = match stop.fate {
+        Fate::ComesBack | Fate::Leaves => DrainPurpose::Stop,
+        Fate::Keeps { .. } => DrainPurpose::Outlast,
+    };
+    let movable = begin(&mut node, &mut cluster, purpose, until).await?;
     match stop.fate {
         Fate::ComesBack => {
             let left = emptied(&mut node, &mut cluster, movable, until).await?;
-            // The last pod would otherwise hand its calls back to this one instead of ending them.
-            node.drain(pb::DrainRequest { undo: false, will_stop: true }).await?;
             stand_by(&mut cluster, until + stop.hangup_after + HANGUP_WITHIN).await;
             report(left, "drained")
         }

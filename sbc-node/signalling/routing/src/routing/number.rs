@@ -10,8 +10,11 @@ use super::RouteQuery;
 use super::destination::Destination;
 use super::rates::{Deck, Price};
 use super::trunk::TrunkConfig;
-use crate::registrar::is_public_number;
 use crate::sip::{bare_user, unescaped};
+
+/// The fewest digits of a public number that begins with 0, and of one without such a prefix, as in Spain or the US.
+const PREFIXED_DIGITS_MIN: usize = 7;
+const UNPREFIXED_DIGITS_MIN: usize = 9;
 
 /// A field that a translation can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
@@ -94,18 +97,6 @@ impl Numbers {
             asserts_other: false,
             is_apart: false,
         };
-        for (field, number) in
-            [(Field::RequestUri, &mut numbers.ruri), (Field::To, &mut numbers.to)]
-        {
-            if query.foreign.contains(&field)
-                && let Some(digits) = without_separators(number, &source.translate_in, field)
-                && !query.known_users.is_some_and(|known| {
-                    known.has(query.tenant.or(query.scope), number, query.ruri_host)
-                })
-            {
-                *number = digits;
-            }
-        }
         // The message keeps a service URN unchanged, so the URN must be translated each time.
         let urn = [Field::RequestUri, Field::To];
         let urn = if is_service(&numbers.ruri) { &urn[..] } else { &[] };
@@ -214,22 +205,6 @@ impl Numbers {
     }
 }
 
-/// The digits of a public number that was dialled with separators but without `user=phone`, such as
-/// `0053-7123-4567`. Carriers connect it, so barring must see it. A name such as `100-2` is no public number:
-/// that needs the international prefix 00, or a translation that matches only the digits.
-fn without_separators(user: &str, rules: &[Translation], field: Field) -> Option<String> {
-    let is_separator = |c: char| matches!(c, '-' | '.' | '(' | ')' | ' ');
-    if !user.contains(is_separator) {
-        return None;
-    }
-    let digits: String = user.chars().filter(|c| !is_separator(*c)).collect();
-    if !is_public_number(&digits) || matching_rule(rules, field, user).is_some() {
-        return None;
-    }
-    let is_public = digits.starts_with("00") || matching_rule(rules, field, &digits).is_some();
-    is_public.then_some(digits)
-}
-
 /// Whether a user part is a service URN, which replaces the whole URI in a message.
 pub fn is_service(user: &str) -> bool {
     user.starts_with("urn:service:")
@@ -261,21 +236,38 @@ impl Emergency {
 
 /// Applies the first rule that matches a number.
 pub fn apply(rules: &[Translation], field: Field, user: &mut String) {
-    if let Some(rule) = matching_rule(rules, field, user) {
-        *user = unescaped(&rule.pattern.replace(user, &*rule.replace)).into_owned();
+    let translated =
+        translate(rules, field, user).or_else(|| translate_without_separators(rules, field, user));
+    if let Some(translated) = translated {
+        *user = translated;
     }
 }
 
-fn matching_rule<'r>(
-    rules: &'r [Translation],
-    field: Field,
-    user: &str,
-) -> Option<&'r Translation> {
-    rules.iter().find(|r| {
+fn translate(rules: &[Translation], field: Field, user: &str) -> Option<String> {
+    let rule = rules.iter().find(|r| {
         ((r.fields.is_empty() && field != Field::ReferTo) || r.fields.contains(&field))
             && r.pattern.is_match(user)
             && r.when.iter().all(|condition| condition.is_match(user))
-    })
+    })?;
+    Some(unescaped(&rule.pattern.replace(user, &*rule.replace)).into_owned())
+}
+
+/// Normalises a number that was dialled with separators but without `user=phone`, such as `0053-7123-4567`.
+/// Carriers connect it, so barring must see it. Names such as `100-2` and `1001-2001` must stay as they are, so the
+/// digits must look like a public number, and a rule must turn them into E.164.
+fn translate_without_separators(rules: &[Translation], field: Field, user: &str) -> Option<String> {
+    let is_separator = |c: char| matches!(c, '-' | '.' | '(' | ')' | ' ');
+    let is_called = matches!(field, Field::RequestUri | Field::To | Field::ReferTo);
+    if rules.is_empty() || !is_called || !user.contains(is_separator) {
+        return None;
+    }
+    let digits: String = user.chars().filter(|c| !is_separator(*c)).collect();
+    let digits_min =
+        if digits.starts_with('0') { PREFIXED_DIGITS_MIN } else { UNPREFIXED_DIGITS_MIN };
+    if digits.len() < digits_min || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    translate(rules, field, &digits).filter(|number| number.starts_with('+'))
 }
 
 #[cfg(test)]
@@ -314,17 +306,18 @@ mod tests {
 
     #[test]
     fn a_public_number_loses_its_separators_without_user_phone_but_a_name_does_not() {
-        let rules = [rule(&[], r"^0(\d+)$", "+49$1"), rule(&[], r"^(\d{10})$", "+1$1")];
-        for (dialled, digits) in [
-            ("00-53-7123-4567", Some("005371234567")),
-            ("030 123456", Some("030123456")),
-            ("(212)555-0123", Some("2125550123")),
-            ("010-2", None),
-            ("4711000-12", None),
-            ("0a30-123456", None),
+        let rules = [rule(&[], r"^0(\d+)$", "+49$1"), rule(&[], r"^(\d+)$", "+1$1")];
+        for (field, dialled, expected) in [
+            (Field::RequestUri, "030 123456", "+4930123456"),
+            (Field::To, "(212)555-0123", "+12125550123"),
+            (Field::RequestUri, "010-2", "010-2"),
+            (Field::RequestUri, "1001-2001", "1001-2001"),
+            (Field::RequestUri, "0a30-123456", "0a30-123456"),
+            (Field::From, "030-123456", "030-123456"),
         ] {
-            let found = without_separators(dialled, &rules, Field::RequestUri);
-            assert_eq!(found.as_deref(), digits, "{dialled}");
+            let mut number = dialled.to_owned();
+            apply(&rules, field, &mut number);
+            assert_eq!(number, expected);
         }
     }
 

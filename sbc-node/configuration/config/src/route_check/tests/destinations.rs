@@ -247,10 +247,21 @@ fn a_condition_in_the_form_that_translate_in_rewrites_is_found() {
                 "route \"route-1\" gets no calls to 0171, because translate-in rewrites these numbers first. Write +49171",
             ),
             (&from_pbx("ruri-regex = '^030555300$'; target = 'boss'"), "Write +4930555300 instead"),
+            (&from_pbx("ruri = '00'; target = 'boss'"), "gets no calls to 00,"),
             (&from_pbx("from = '040222'; reject = 403"), "gets no calls from 040222"),
             (&from_pbx("ruri = ['0171', '+49171']; target = 'boss'"), ""),
             (&from_pbx("ruri = ['0', '+']; target = 'boss'"), ""),
             (&format!("source = ['pbx', 'carrier']; ruri = '0171'; target = 'boss' / {OUT}"), ""),
+        ],
+    );
+    let ten_digits = r#"translate-in = { match = '^(\d{10})$', replace = "+1$1" }"#;
+    assert_warnings(
+        ten_digits,
+        "",
+        &[
+            (&from_pbx("ruri = '212555'; target = 'boss'"), "Write +1212555 instead"),
+            (&from_pbx("ruri = '990011'; strip = 6; target = 'boss'"), ""),
+            (&from_pbx("ruri = '2000'; target = 'boss'"), ""),
         ],
     );
     let limit = |prefix: &str| {

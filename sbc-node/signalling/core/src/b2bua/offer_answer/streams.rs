@@ -49,7 +49,8 @@ impl Media {
         }
         encryption::note_encryptions(&self.encryptions(a, b), &mut stats);
         note_transcodings(self.transcodings(), &mut stats);
-        self.note_receive_only_sides(&mut stats);
+        let was_two_way = b.into_iter().chain([a]).any(|leg| leg.sdp.history().was_two_way);
+        self.note_receive_only_sides(&mut stats, was_two_way);
         if b.is_some() {
             self.note_unused_streams(&mut stats);
         }
@@ -70,14 +71,18 @@ impl Media {
 
     /// Marks the silent sides from which the last SDPs expect no media, so that their silence is not taken for a
     /// fault. They may have been paged, or put on hold right at the answer.
-    fn note_receive_only_sides(&self, stats: &mut [StreamStats]) {
+    fn note_receive_only_sides(&self, stats: &mut [StreamStats], was_two_way: bool) {
         let is_blocked = |sender: &StreamSide, receiver: &StreamSide| {
             sender.remote.as_ref().is_some_and(|remote| !remote.sends)
                 || receiver.remote.as_ref().is_some_and(|remote| !remote.receives)
         };
         for (stream, stats) in self.streams.iter().zip(stats) {
-            stats.a.is_receive_only = stats.a.packets == 0 && is_blocked(&stream.a, &stream.b);
-            stats.b.is_receive_only = stats.b.packets == 0 && is_blocked(&stream.b, &stream.a);
+            let is_a_blocked = is_blocked(&stream.a, &stream.b);
+            let is_b_blocked = is_blocked(&stream.b, &stream.a);
+            // The side that holds a call may send music, but need not.
+            let is_held = was_two_way && (is_a_blocked || is_b_blocked);
+            stats.a.is_receive_only = stats.a.packets == 0 && (is_a_blocked || is_held);
+            stats.b.is_receive_only = stats.b.packets == 0 && (is_b_blocked || is_held);
         }
     }
 

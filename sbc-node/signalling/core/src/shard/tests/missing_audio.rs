@@ -59,9 +59,9 @@ fn a_call_that_is_on_hold_from_its_answer_has_no_missing_audio() {
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.a_confirms();
-    w.a_sends(&ok, "INVITE", 102, &sdp(&SDP_A.replace("sendrecv", "inactive")));
+    w.a_sends(&ok, "INVITE", 102, &sdp(&SDP_A.replace("sendrecv", "sendonly")));
     let hold = w.expect(Who::B, "INVITE");
-    w.answer(Who::B, &hold, 200, "bobtag", &sdp(&format!("{SDP_B}a=inactive\n")));
+    w.answer(Who::B, &hold, 200, "bobtag", &sdp(&format!("{SDP_B}a=recvonly\n")));
     w.a_sends(&ok, "ACK", 102, "");
     w.ms(5_000);
     w.a_sends(&ok, "BYE", 103, "");

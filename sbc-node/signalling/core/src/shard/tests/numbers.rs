@@ -42,6 +42,17 @@ fn names(message: &Message) -> [String; 2] {
 }
 
 #[test]
+fn a_called_number_with_separators_is_translated_without_user_phone() {
+    let mut settings = Settings::new();
+    settings.pbx.translate_in = vec![rule(r"^0(\d+)$", "+49$1")];
+    let mut w = settings.begin();
+    let text = invite_text(&mut w, &sdp(SDP_A)).replace("+4930123", "030-123-456");
+    w.says(Who::A, &text.replace(";user=phone", ""));
+    let invite = w.expect(Who::B, "INVITE");
+    assert_eq!(invite.request_uri().unwrap().user(), Some("+4930123456"));
+}
+
+#[test]
 fn services_see_international_numbers_and_the_caller_its_own() {
     let mut w = national().begin();
     let asserted = "P-Asserted-Identity: <sip:089-556@h;user=phone>, <tel:089556>\n";
