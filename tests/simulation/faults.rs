@@ -23,6 +23,8 @@ const LONG_OUTAGE: Duration = ms(20_000);
 const STEPS_ASIDE_WITHIN: Duration = ms(11_000);
 /// The time after the repair of an MTU within which the stuck connections are replaced.
 const RECONNECTS_WITHIN: Duration = ms(3_000);
+/// The time within which a member looks again for one whose address has changed.
+const SEARCHES_WITHIN: Duration = ms(1_000);
 
 /// The faults that are going on.
 #[derive(Default)]
@@ -41,8 +43,12 @@ pub(crate) struct Ailments {
     /// The machines that the operator has ever drained or stopped.
     drained: BTreeSet<usize>,
     log_connections: BTreeMap<(usize, usize), LogConnection>,
-    /// The time until which a small MTU may keep the cluster from committing.
+    /// The time until which a small MTU or a changed address may keep the cluster from committing.
     stalls_until: Duration,
+    /// Whether the small MTU has cost a packet yet. The stall begins only then.
+    has_lost_packet: bool,
+    /// The machine that the others have left as the only voter, also while it is down.
+    sole_voter: Option<usize>,
 }
 
 impl Ailments {
@@ -61,7 +67,12 @@ impl Ailments {
     pub(crate) fn loses(&mut self, from: usize, to: usize, packet: &Packet) -> bool {
         let Some(bytes) = packet.size_on_log_connection() else { return false };
         let has_small_mtu = self.has(from, &[Fault::SmallMtu]) || self.has(to, &[Fault::SmallMtu]);
-        self.log_connections.entry((from, to)).or_default().loses(now(), bytes, has_small_mtu)
+        let connection = self.log_connections.entry((from, to)).or_default();
+        let is_lost = connection.loses(now(), bytes, has_small_mtu);
+        if is_lost && !std::mem::replace(&mut self.has_lost_packet, true) {
+            self.stalls_until = now() + STEPS_ASIDE_WITHIN;
+        }
+        is_lost
     }
 
     /// Whether no packet passes between a machine and the phones.
@@ -127,6 +138,17 @@ impl World {
         processes.any(|process| process.member().voters().len() == 1)
     }
 
+    fn note_sole_voter(&mut self) {
+        for node in 0..self.nodes.len() {
+            let Some(process) = self.nodes[node].process() else { continue };
+            if process.member().voters().into_iter().eq(self.nodes[node].id) {
+                self.ailments.sole_voter = Some(node);
+            } else if self.ailments.sole_voter == Some(node) {
+                self.ailments.sole_voter = None;
+            }
+        }
+    }
+
     /// A broken link between two members costs the majority one of them, but never the leader.
     fn is_behind_broken_link(&self, node: usize) -> bool {
         self.ailments.active.values().any(|&(fault, victim, next)| {
@@ -150,6 +172,7 @@ impl World {
 
     /// Follows the time without a majority. No SBC can answer the requests of a long one in time.
     pub(crate) fn watch_outage(&mut self) {
+        self.note_sole_voter();
         if self.must_serve() {
             self.ailments.served.push(now());
             if self.has_sole_voter() {
@@ -193,6 +216,12 @@ impl World {
         if leaves.contains(&fault) && (is_one_out || self.membership.is_rotating()) {
             return;
         }
+        // The only voter is a majority by itself. The plan spares the disks and clocks of a majority too.
+        self.note_sole_voter();
+        let needs_others = [Fault::Damage, Fault::Wipe, Fault::Remove, Fault::WrongYear];
+        if needs_others.contains(&fault) && self.ailments.sole_voter == Some(node) {
+            return;
+        }
         tell(None, format!("=== {fault:?} n{} (group {group})", node + 1));
         self.ailments.active.insert(index, (fault, node, next));
         if leaves.contains(&fault) {
@@ -206,7 +235,7 @@ impl World {
             Fault::Stall | Fault::Full => self.apply_ailments(node),
             Fault::Cut | Fault::Deaf | Fault::Mute | Fault::Bridge | Fault::PortsBlocked => {}
             Fault::Unplug | Fault::SwitchOff => self.apply_carriers(),
-            Fault::SmallMtu => self.ailments.stalls_until = now() + STEPS_ASIDE_WITHIN,
+            Fault::SmallMtu => self.ailments.has_lost_packet = false,
             Fault::Fork => self.fork_log(node),
             Fault::Diverged => {}
             Fault::MissedAnnouncements => {}
@@ -305,10 +334,13 @@ impl World {
             self.end_outage();
         }
         if fault == Fault::SmallMtu {
-            if now() > self.ailments.stalls_until + GRACE {
+            if self.ailments.has_lost_packet && now() > self.ailments.stalls_until + GRACE {
                 self.report.mark(Mark::ServesDespiteSmallMtu);
             }
             self.ailments.stalls_until = now() + RECONNECTS_WITHIN;
+        }
+        if [Fault::Readdress, Fault::Swap, Fault::Renumber].contains(&fault) {
+            self.ailments.stalls_until = now() + SEARCHES_WITHIN;
         }
         if fault == Fault::Diverged {
             self.replace_diverged(node);

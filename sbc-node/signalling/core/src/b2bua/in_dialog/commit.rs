@@ -36,8 +36,8 @@ use crate::media::Side;
 use crate::sip::Method;
 
 /// The wait for a commit in a call at floating addresses. It outlasts the lease, so that a node that
-/// is cut off confirms nothing.
-const FLOATING_WAIT: Duration = Duration::from_secs(4);
+/// is cut off confirms nothing. A node whose links lose large packets keeps its lease for up to 7 s.
+const FLOATING_WAIT: Duration = Duration::from_secs(8);
 
 /// Whether the changes of a call wait for a commit.
 pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>) -> bool {
