@@ -18,6 +18,7 @@ use sbc_kit::again;
 
 use crate::call::{opened, waits};
 use crate::netns::{Net, available};
+use crate::patience::scaled;
 
 pub(crate) const ID: SessionId = SessionId(1);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
@@ -156,7 +157,7 @@ impl Bench {
 
     /// Sends packets until both directions are in the kernel.
     pub(crate) fn until_in_kernel(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while self.paths() != [Path::Kernel; 2] {
             assert!(Instant::now() < deadline, "stays: {:?}", self.paths());
             self.exchange();
@@ -193,7 +194,7 @@ fn a_call_moves_into_the_kernel_and_its_counters_come_along() {
         }
         assert_eq!(bench.in_userspace(), before, "userspace stands still");
         let sent = u64::from(bench.sequence / 2);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while bench.packets() != [sent, sent] {
             assert!(Instant::now() < deadline, "{:?} of {sent}", bench.packets());
             std::thread::yield_now();
@@ -214,7 +215,7 @@ fn the_last_word_of_a_closed_call_is_exact() {
         }
         bench.handle.close(ID);
         let last = loop {
-            match bench.events.recv_timeout(PATIENCE).expect("the last word") {
+            match bench.events.recv_timeout(scaled(PATIENCE)).expect("the last word") {
                 Event::Final { streams, .. } => break streams[0],
                 Event::Latched { .. } | Event::Renumbered { .. } | Event::Quality { .. } => {}
                 other => panic!("{other:?}"),
@@ -283,7 +284,7 @@ fn a_stranger_reaches_nobody_while_the_kernel_relays() {
             let (_, data) = bench.packet();
             stranger.send_to(&data, bench.to[0]).expect("sends");
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while bench.anchor.totals().dropped_for(DropReason::Source) < 20 {
             assert!(Instant::now() < deadline, "judged in userspace");
         }
@@ -303,7 +304,7 @@ fn a_moved_endpoint_is_found_and_goes_back_into_the_kernel() {
         bench.handle.remote(ID, 0, Side::A, &said, true).expect("takes it");
         // Packets from b go to the new address as soon as the old flow has left the kernel.
         bench.a.set_read_timeout(Some(Duration::from_millis(20))).expect("takes it");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         loop {
             assert!(Instant::now() < deadline, "the new place hears nothing");
             let (_, data) = bench.packet();
@@ -341,7 +342,7 @@ fn t38_and_video_go_into_the_kernel_too() {
         let Some(mut fax) = Bench::v4_of(StreamKind::Image, way, "T.38") else { return };
         // UDPTL has no RTP header: a 16-bit sequence number, then the fax data.
         let packets = |n: u8| [vec![0, n, 1, 0, 0, 0], vec![0, n, 3, 0xe0, 1, 2, 3]];
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         for n in (0..=255).cycle() {
             fax.exchange_of(&packets(n));
             if fax.paths() == [Path::Kernel; 2] {
@@ -373,7 +374,7 @@ fn hold_takes_its_direction_out_and_resume_puts_it_back() {
         let b = remote(bench.b.local_addr().expect("bound"));
         let held = Remote { receives: false, ..b };
         bench.handle.remote(ID, 0, Side::B, &held, false).expect("takes it");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while bench.anchor.totals().dropped_for(DropReason::Direction) == 0 {
             assert!(Instant::now() < deadline, "the kernel let go of it");
             let (_, data) = bench.packet();

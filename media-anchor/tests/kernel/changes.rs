@@ -9,6 +9,7 @@ use media_anchor::offload::{FlowChange, FlowOutcome, Offload, Tuple, UserspaceRe
 
 use crate::call::{Call, addr, apply, count, flow, flow_id, opened, opened_with, receive, waits};
 use crate::netns::{Net, Ns, available};
+use crate::patience::scaled;
 
 const WAYS: [KernelMode; 2] = [KernelMode::Nftables, KernelMode::Ebpf];
 
@@ -31,7 +32,7 @@ fn poll_until(offload: &mut dyn Offload, done: impl Fn() -> bool) -> Vec<FlowOut
     let begun = Instant::now();
     let mut outcomes = Vec::new();
     while outcomes.is_empty() && !done() {
-        assert!(begun.elapsed() < Duration::from_secs(5), "nothing happened");
+        assert!(begun.elapsed() < scaled(Duration::from_secs(5)), "nothing happened");
         offload.poll(&mut outcomes);
     }
     outcomes
@@ -91,7 +92,7 @@ fn the_kernel_takes_a_flow_again_when_its_ipsec_policy_has_expired() {
     each_way("the_kernel_takes_a_flow_again", |net, offload| {
         let [flow, _] = Call::v4(net, 1).flows();
         net.sbc.ip("xfrm policy add dst 10.2.0.2 dir out action block limit time-hard 1");
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + scaled(Duration::from_secs(30));
         loop {
             poll(offload);
             if apply(offload, &[FlowChange::Install(flow)]) == [FlowOutcome::Installed(flow.id)] {
@@ -212,7 +213,7 @@ fn a_table_deleted_by_somebody_is_made_again() {
         net.sbc.cmd("nft", &["flush", "ruleset"]);
         let begun = Instant::now();
         while report.status().totals.rebuilt == 0 {
-            assert!(begun.elapsed() < Duration::from_secs(5), "never found");
+            assert!(begun.elapsed() < scaled(Duration::from_secs(5)), "never found");
             assert_eq!(poll(offload), []);
         }
         assert_eq!(call.a_to_b(b"two").0, b"two");

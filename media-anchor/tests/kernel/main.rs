@@ -10,6 +10,7 @@ mod frame;
 mod kernels;
 mod moves;
 mod netns;
+mod patience;
 mod privileges;
 mod recorded;
 mod renumbered;

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns, unshare};
 
+use crate::patience::scaled;
+
 /// One network namespace.
 pub(crate) struct Ns {
     fd: File,
@@ -88,7 +90,7 @@ impl Ns {
     pub(crate) fn udp(&self, addr: &str) -> UdpSocket {
         let addr: SocketAddr = addr.parse().expect("address");
         let socket = self.run(|| UdpSocket::bind(addr)).expect("bind");
-        socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+        socket.set_read_timeout(Some(scaled(Duration::from_secs(2)))).expect("timeout");
         socket
     }
 }

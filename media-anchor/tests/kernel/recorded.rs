@@ -15,6 +15,7 @@ use nix::sched::{CloneFlags, unshare};
 use crate::anchored::{Bench, ID, PATIENCE};
 use crate::call::{Call, apply, count, opened};
 use crate::netns::{Net, available};
+use crate::patience::scaled;
 
 /// An RTP packet of A-law whose payload repeats one byte.
 fn packet(sequence: u16, timestamp: u32, byte: u8, len: usize) -> Vec<u8> {
@@ -48,7 +49,7 @@ impl Bench {
     }
 
     fn event<T>(&self, pick: impl FnMut(Event) -> Option<T>) -> T {
-        let mut events = std::iter::from_fn(|| self.events.recv_timeout(PATIENCE).ok());
+        let mut events = std::iter::from_fn(|| self.events.recv_timeout(scaled(PATIENCE)).ok());
         events.find_map(pick).expect("the event comes")
     }
 
@@ -154,7 +155,7 @@ fn a_call_is_recorded_in_ebpf_and_leaves_nftables_for_it() {
         let Some(mut bench) = Bench::recording(way, "recorded", directory.path()) else { return };
         let began = Instant::now();
         while bench.paths() != [path; 2] {
-            assert!(began.elapsed() < PATIENCE, "stays: {:?}", bench.paths());
+            assert!(began.elapsed() < scaled(PATIENCE), "stays: {:?}", bench.paths());
             bench.talk(began, 0x10);
         }
         (0..25).for_each(|_| bench.talk(began, 0x20));
@@ -202,7 +203,7 @@ fn a_full_disk_is_named_and_the_call_goes_on() {
         let began = Instant::now();
         let part = directory.path().join("a.wav.part");
         while !part.metadata().is_ok_and(|file| file.len() > 100) {
-            assert!(began.elapsed() < PATIENCE, "nothing is written");
+            assert!(began.elapsed() < scaled(PATIENCE), "nothing is written");
             bench.talk(began, 0x10);
         }
         std::fs::write(directory.path().join("other"), vec![1; 256 << 10]).expect_err("is full");

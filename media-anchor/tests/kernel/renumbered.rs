@@ -11,6 +11,7 @@ use crate::anchored::{Bench, ID, PATIENCE};
 use crate::call::{Call, apply, opened, receive, waits};
 use crate::frame::Tap;
 use crate::netns::{Net, available};
+use crate::patience::scaled;
 
 fn packet(ssrc: u32, sequence: u16, timestamp: u32) -> Vec<u8> {
     let header = [&sequence.to_be_bytes()[..], &timestamp.to_be_bytes(), &ssrc.to_be_bytes()];
@@ -104,7 +105,7 @@ impl Bench {
 
     /// Lets `talk` send packets until the path from A is as wanted.
     fn until_path(&mut self, is_wanted: impl Fn(Path) -> bool, mut talk: impl FnMut(&mut Bench)) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while !is_wanted(self.paths()[0]) {
             assert!(Instant::now() < deadline, "stays: {:?}", self.paths());
             talk(self);

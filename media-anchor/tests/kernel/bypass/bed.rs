@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use crate::anchored::{ID, interface, remote};
 use crate::call::{opened, receive, waits};
 use crate::netns::{Net, available};
+use crate::patience::scaled;
 
 /// Our addresses on sides A and B, and those of the peers.
 pub(crate) const V4: [&str; 4] = ["10.1.0.1", "10.2.0.1", "10.1.0.2:5000", "10.2.0.2:6000"];
@@ -201,7 +202,7 @@ impl Bed {
     }
 
     pub(super) fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut Bed) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         while !is_done(self) {
             assert!(Instant::now() < deadline, "not yet: {what}; {:?}", self.anchor.totals());
             std::thread::sleep(Duration::from_millis(1));
