@@ -150,8 +150,6 @@ pub(super) struct World {
     /// Commits are answered at once unless held.
     pub(super) hold_stores: bool,
     pub(super) held: VecDeque<StoreId>,
-    /// How long the last awaited commit may take.
-    pub(super) last_wait: Option<Duration>,
     /// The only connection that still works; without one, all of them do.
     pub(super) only_conn: Option<ConnId>,
     /// The connection of the last message to a peer.
@@ -428,7 +426,6 @@ impl World {
             queries: Vec::new(),
             hold_stores: false,
             held: VecDeque::new(),
-            last_wait: None,
             only_conn: None,
             last_conn: None,
             send_error: None,
@@ -516,7 +513,6 @@ impl World {
                         Record::Registration { .. } => {}
                         Record::User(row) => self.rows.push(*row),
                     }
-                    self.last_wait = wait.or(self.last_wait);
                     match (wait, self.hold_stores) {
                         (Some(_), true) => self.held.push_back(id),
                         (Some(_), false) => {
