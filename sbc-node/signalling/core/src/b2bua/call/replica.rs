@@ -18,6 +18,8 @@ pub(crate) struct Replica {
     pub(crate) is_undated: bool,
     /// The record has the end of the call, and stays until the peers have our BYEs.
     pub(crate) has_end: bool,
+    /// A transfer has made the call, and one of its legs is in the committed record of the former call.
+    pub(crate) has_committed_leg: bool,
 }
 
 impl Replica {

@@ -163,6 +163,7 @@ impl CallTable {
             return moving.fraud_entries.iter().chain(&far.fraud_entries).for_each(|it| it.end(cx));
         };
         self.with(cx, key, |call, cx| {
+            call.replica.has_committed_leg = moving.is_committed || far.is_committed;
             call.keep_fraud_entries(Side::A, moving.fraud_entries);
             call.keep_fraud_entries(Side::B, far.fraud_entries);
             call.party_joined(Side::A, moving.identity);

@@ -46,6 +46,8 @@ pub(super) struct Moving {
     pub(super) identity: ConnectedIdentity,
     pub(super) streams: Vec<ReplicatedStreamSide>,
     pub(super) fraud_entries: SmallVec<[FraudEntry; 1]>,
+    /// The cluster has a record of the leg.
+    pub(super) is_committed: bool,
 }
 
 impl Moving {
@@ -143,7 +145,8 @@ impl Call {
             None
         };
         let fraud_entries = self.take_fraud_entries(cx, transferee);
-        let moving = Moving { leg, ours, identity, streams, fraud_entries };
+        let is_committed = commit::is_committed(&self.bridge());
+        let moving = Moving { leg, ours, identity, streams, fraud_entries, is_committed };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -177,7 +180,8 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, by: CallKey, handed: HandedOver) {
-        let Moving { mut leg, identity, streams, fraud_entries, .. } = handed.moving;
+        let Moving { mut leg, identity, streams, fraud_entries, is_committed, .. } = handed.moving;
+        self.replica.has_committed_leg = is_committed;
         let former = FormerSession::of(&leg);
         cx.env.dialogs.ended(&self.a.dialog.local_tag);
         // The peer keeps its ports, and learns about the target's media by the re-INVITE below.

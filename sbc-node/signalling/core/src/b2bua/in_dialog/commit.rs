@@ -48,7 +48,13 @@ pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>) -> bool {
 
 /// Whether another node gets the call, with its addresses, if this one is cut off.
 fn floats(call: &Bridge<'_>) -> bool {
-    call.facts.written() == Written::Committed && has_floating_address(call)
+    is_committed(call) && has_floating_address(call)
+}
+
+/// Whether the cluster has a record of a leg of the call. Until the first record of a transferred call is
+/// committed, the next node would continue the transferee's leg from the record of the former call.
+pub(crate) fn is_committed(call: &Bridge<'_>) -> bool {
+    call.facts.written() == Written::Committed || call.replica.has_committed_leg
 }
 
 pub(crate) fn has_floating_address(call: &Bridge<'_>) -> bool {

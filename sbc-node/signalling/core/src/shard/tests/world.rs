@@ -2,6 +2,8 @@
 //!
 //! Peers send only what a test makes them send. Everything that crosses is written into a ladder.
 
+mod settings;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,26 +11,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+pub(super) use self::settings::{Settings, next, peer};
 pub(super) use super::wire_form::wire_form;
 use crate::b2bua::{Control, NotDialled, Obstacle};
 use crate::call_id::CallId;
 use crate::contract::{
-    CallPolicy, Cdr, ComponentOrder, Config, Destination, Event, Input, Output, Record,
-    RefusedRequest, ReplicatedCall, ResolveId, SendError, StoreId, WallClock, WatchReport,
+    Cdr, ComponentOrder, Config, Destination, Event, Input, Output, Record, RefusedRequest,
+    ReplicatedCall, ResolveId, SendError, StoreId, WallClock, WatchReport,
 };
-use crate::fixtures;
 pub(super) use crate::media::fake::FakeAnchor;
-use crate::net::{ConnId, Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
-use crate::routing::{
-    CallLimits, CapacityRequest, GroupConfig, LimitKey, Member, Peer, RejectCause, RouteConfig,
-    RouteMatch, RouteTarget, RoutingConfig, Strategy, Table, TrunkConfig,
-};
+use crate::net::{ConnId, Flow, InterfaceId, Transmit, Transport};
+use crate::routing::{CapacityRequest, LimitKey, RejectCause};
 use crate::shard::Core;
 use crate::sip::{HeaderName, Message, parse};
 
 pub(super) const INSIDE: InterfaceId = InterfaceId(0);
 pub(super) const OUTSIDE: InterfaceId = InterfaceId(1);
-const INTERNAL: InterfaceId = InterfaceId(2);
 
 /// Our second public address, see [`Settings::second_port`].
 pub(super) const SECOND: &str = "198.51.100.9:5080";
@@ -150,6 +148,8 @@ pub(super) struct World {
     /// Commits are answered at once unless held.
     pub(super) hold_stores: bool,
     pub(super) held: VecDeque<StoreId>,
+    /// How long the last awaited commit may take.
+    pub(super) last_wait: Option<Duration>,
     /// The only connection that still works; without one, all of them do.
     pub(super) only_conn: Option<ConnId>,
     /// The connection of the last message to a peer.
@@ -157,228 +157,6 @@ pub(super) struct World {
     /// Nothing can be sent, for this reason.
     pub(super) send_error: Option<SendError>,
     branch: u32,
-}
-
-pub(super) fn peer(host: &str) -> Peer {
-    Peer { host: host.into(), port: Some(5060), transport: Some(Transport::Udp) }
-}
-
-/// The address that follows `ip`.
-pub(super) fn next(ip: std::net::IpAddr) -> std::net::IpAddr {
-    match ip {
-        std::net::IpAddr::V4(v4) => std::net::Ipv4Addr::from(u32::from(v4) + 1).into(),
-        std::net::IpAddr::V6(v6) => std::net::Ipv6Addr::from(u128::from(v6) + 1).into(),
-    }
-}
-
-fn trunk(name: &str, interface: InterfaceId, host: &str) -> TrunkConfig {
-    TrunkConfig {
-        realm: if interface == INSIDE { "core" } else { "public" }.into(),
-        peers: vec![peer(host)],
-        ..TrunkConfig::new(name, interface)
-    }
-}
-
-/// Settings that a test may change before it starts the shard.
-pub(super) struct Settings {
-    pub(super) pbx: TrunkConfig,
-    pub(super) one: TrunkConfig,
-    pub(super) two: TrunkConfig,
-    /// The order of the group of `one` and `two`.
-    pub(super) strategy: Strategy,
-    pub(super) calls: CallPolicy,
-    pub(super) seed: u8,
-    pub(super) node: Option<u16>,
-    pub(super) registrar: Option<crate::contract::RegistrarConfig>,
-    pub(super) presence: Option<Arc<crate::presence::Policy>>,
-    pub(super) guard: Option<Arc<crate::guard::Guard>>,
-    pub(super) overload: Option<Arc<crate::guard::Overload>>,
-    pub(super) rules: crate::rules::Rules,
-    /// The application that A's calls are given to.
-    pub(super) control: Option<Arc<str>>,
-    pub(super) consulting: Arc<crate::consult::Consulting>,
-    pub(super) signer: Option<Arc<dyn crate::stir::Signer>>,
-    pub(super) script: Option<Arc<dyn crate::script::Source>>,
-    pub(super) admission: crate::routing::AdmissionConfig,
-    /// Routes before the usual ones.
-    pub(super) routes: Vec<RouteConfig>,
-    pub(super) transactions: crate::transaction::Config,
-    /// The public side is reached by TCP as well.
-    pub(super) tcp: bool,
-    /// The public side is reached at port 5080 as well.
-    pub(super) second_port: bool,
-    /// Both sides are reached by TLS as well.
-    pub(super) tls: bool,
-    /// The public side is reached by IPv6 as well.
-    pub(super) ipv6: bool,
-    /// The name that the public side advertises in place of its address.
-    pub(super) name: Option<&'static str>,
-    /// Both sides send connectivity checks.
-    pub(super) full_ice: bool,
-    /// The address groups of the inner and the public side, and those that other nodes hold.
-    pub(super) groups: [u32; 2],
-    /// Both sides have a further address, in group 2.
-    pub(super) second_group: bool,
-    pub(super) has_waiting_room: bool,
-    pub(super) elsewhere: Arc<crate::elsewhere::Elsewhere>,
-}
-
-impl Settings {
-    pub(super) fn new() -> Self {
-        Settings {
-            pbx: trunk("pbx", INSIDE, "10.0.0.1"),
-            one: trunk("one", OUTSIDE, "192.0.2.1"),
-            two: trunk("two", OUTSIDE, "192.0.2.2"),
-            strategy: Strategy::Ordered,
-            calls: CallPolicy::default(),
-            seed: 1,
-            node: None,
-            registrar: None,
-            presence: None,
-            guard: None,
-            overload: None,
-            rules: crate::rules::Rules::default(),
-            control: None,
-            consulting: Arc::default(),
-            signer: None,
-            script: None,
-            transactions: crate::transaction::Config::default(),
-            admission: crate::routing::AdmissionConfig::default(),
-            routes: Vec::new(),
-            tcp: false,
-            second_port: false,
-            tls: false,
-            ipv6: false,
-            name: None,
-            full_ice: false,
-            groups: [0; 2],
-            second_group: false,
-            has_waiting_room: false,
-            elsewhere: Arc::default(),
-        }
-    }
-
-    fn routing(&self, now: Instant) -> Table {
-        let member = |t: &str| Member { trunk: t.into(), weight: 1 };
-        let route = |name: &str, realm: &str, target: &str| RouteConfig {
-            control: self.control.clone().filter(|_| realm == "core"),
-            ..fixtures::route(
-                name,
-                RouteMatch { realms: vec![realm.into()], ..RouteMatch::default() },
-                RouteTarget::To(target.into()),
-            )
-        };
-        let usual = [route("out", "core", "carriers"), route("in", "public", "pbx")];
-        let mut trunks = vec![self.pbx.clone(), self.one.clone(), self.two.clone()];
-        trunks.extend(self.has_waiting_room.then(|| TrunkConfig::waiting_room(INTERNAL)));
-        let config = RoutingConfig {
-            trunks,
-            groups: vec![GroupConfig {
-                max_trunks: None,
-                name: "carriers".into(),
-                strategy: self.strategy,
-                members: vec![member("one"), member("two")],
-                limits: CallLimits::default(),
-            }],
-            routes: self.routes.iter().cloned().chain(usual).collect(),
-            admission: self.admission.clone(),
-            ..RoutingConfig::default()
-        };
-        Table::build(config, None, now).unwrap()
-    }
-
-    pub(super) fn config(&self, now: Instant) -> Config {
-        let interface = |id: InterfaceId, name: &str, local: &str, advertise: &str| {
-            let mut listener = fixtures::listener(Transport::Udp, local.parse().unwrap());
-            listener.advertise_host = Host::Ip(advertise.parse().unwrap());
-            let plain = fixtures::interface(id.0, name, vec![listener]);
-            Interface { full_ice: self.full_ice, large_by_tcp: true, ..plain }
-        };
-        let mut inside = interface(INSIDE, "core", "10.0.0.9:5060", "10.0.0.9");
-        let mut outside = interface(OUTSIDE, "public", "198.51.100.9:5060", "203.0.113.9");
-        if self.tcp {
-            let udp = outside.listeners[0].clone();
-            outside.listeners.push(Listener { transport: Transport::Tcp, ..udp });
-        }
-        if self.second_port {
-            let mut second = outside.listeners[0].clone();
-            (second.local, second.advertise_port) = (SECOND.parse().unwrap(), 5080);
-            outside.listeners.push(second);
-        }
-        if self.ipv6 {
-            let local = Who::B.flow6().local;
-            let advertise_host = Host::Ip(local.ip());
-            let v4 = outside.listeners[0].clone();
-            outside.listeners.push(Listener { local, advertise_host, ..v4 });
-        }
-        for side in [&mut inside, &mut outside].into_iter().filter(|_| self.tls) {
-            let mut secure = side.listeners[0].clone();
-            secure.transport = Transport::Tls;
-            secure.local.set_port(5061);
-            secure.advertise_port = 5061;
-            side.listeners.push(secure);
-        }
-        for (side, group) in [&mut inside, &mut outside].into_iter().zip(self.groups) {
-            side.listeners.iter_mut().for_each(|listener| listener.group = group);
-            side.media_groups = vec![group];
-            side.elsewhere = self.elsewhere.clone();
-            if self.second_group {
-                let local = SocketAddr::new(next(side.listeners[0].local.ip()), 5060);
-                let advertise_host = Host::Ip(local.ip());
-                let first = side.listeners[0].clone();
-                side.listeners.push(Listener { local, advertise_host, group: 2, ..first });
-                side.media_groups.push(2);
-            }
-        }
-        if let Some(name) = self.name {
-            outside.listeners.iter_mut().for_each(|l| l.advertise_host = Host::Name(name.into()));
-        }
-        let mut interfaces = vec![inside, outside];
-        if self.has_waiting_room {
-            let listener = fixtures::listener(Transport::Udp, crate::net::INTERNAL);
-            interfaces.push(fixtures::interface(INTERNAL.0, "internal", vec![listener]));
-        }
-        Config {
-            product: "".into(),
-            interfaces,
-            calls: self.calls.clone(),
-            routing: Arc::new(self.routing(now)),
-            transactions: self.transactions,
-            limits: crate::sip::Limits::default(),
-            guard: self.guard.clone(),
-            overload: self.overload.clone(),
-            rules: Arc::new(self.rules.clone()),
-            elsewhere: self.elsewhere.clone(),
-            consulting: self.consulting.clone(),
-            signer: self.signer.clone(),
-            script: self.script.clone(),
-            presence: self.presence.clone(),
-            hint_key: crate::ids::HintKey::default(),
-            proxy_key: crate::contract::ProxyKey::new([7; 32]),
-            moved_dialogs: Arc::default(),
-            node: self.node,
-            registrar: self.registrar.clone(),
-        }
-    }
-
-    pub(super) fn begin(self) -> World {
-        let t0 = Instant::now();
-        World::on(Arc::new(self.config(t0)), [self.seed; 32], t0)
-    }
-
-    /// The shards of one node.
-    pub(super) fn shards<const N: usize>(self) -> [World; N] {
-        let t0 = Instant::now();
-        let config = Arc::new(self.config(t0));
-        let mut place = 0;
-        [(); N].map(|()| {
-            let mut w =
-                World::on(config.clone(), [self.seed + u8::try_from(place).unwrap(); 32], t0);
-            w.core.set_place(place, u32::try_from(N).unwrap());
-            place += 1;
-            w
-        })
-    }
 }
 
 impl World {
@@ -426,6 +204,7 @@ impl World {
             queries: Vec::new(),
             hold_stores: false,
             held: VecDeque::new(),
+            last_wait: None,
             only_conn: None,
             last_conn: None,
             send_error: None,
@@ -513,6 +292,7 @@ impl World {
                         Record::Registration { .. } => {}
                         Record::User(row) => self.rows.push(*row),
                     }
+                    self.last_wait = wait.or(self.last_wait);
                     match (wait, self.hold_stores) {
                         (Some(_), true) => self.held.push_back(id),
                         (Some(_), false) => {

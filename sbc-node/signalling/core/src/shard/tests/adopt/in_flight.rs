@@ -2,6 +2,8 @@
 
 mod ends;
 
+use std::time::Duration;
+
 use crate::contract::{
     AdoptMode, Command, EndedBy, HandOverRound, Input, ReplicatedCall, SendError,
 };
@@ -226,6 +228,22 @@ fn rfc3261_9_2_a_cancel_ends_an_offer_that_waits_for_its_commit() {
     assert_eq!(statuses, [200, 487]);
     end_commit(&mut w, true);
     w.nothing(Who::B);
+}
+
+/// A node whose links lose large packets keeps its lease for up to 7 s. If it confirmed a hold before
+/// that, the next node would undo it.
+#[test]
+fn the_answer_to_a_hold_waits_for_its_commit_longer_than_a_stalled_node_keeps_its_lease() {
+    let (mut w, call) = call_with(settings(1));
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let offer = w.expect(Who::B, "INVITE");
+    w.forget(Who::A);
+    (w.hold_stores, w.last_wait) = (true, None);
+    w.answer(Who::B, &offer, 200, "", &hold_answer());
+    assert!(w.last_wait > Some(Duration::from_secs(7)), "{:?}", w.last_wait);
+    w.nothing(Who::A);
+    end_commit(&mut w, true);
+    w.expect(Who::A, "200");
 }
 
 #[test]

@@ -337,3 +337,23 @@ fn a_node_that_has_lost_a_call_sends_no_notify() {
     w.assert_clean();
     w.nothing(Who::A);
 }
+
+/// The next node would continue the former call, with the session from before the offer.
+#[test]
+fn a_transferred_call_without_a_committed_record_refuses_a_change_that_it_cannot_commit() {
+    let (mut w, call) = call_with(settings(1));
+    let invite = transfer(&mut w, &call);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    end_commit(&mut w, true);
+    transferee_accepts(&mut w);
+    w.forget(Who::B);
+    w.last_wait = None;
+    let offer = hold_answer().replace("recvonly", "sendonly");
+    let hold = b_request(&mut w, &call.invite, "bobtag", "INVITE", 7, &offer);
+    w.says(Who::B, &hold);
+    assert!(w.last_wait > Some(Duration::from_secs(7)), "{:?}", w.last_wait);
+    let id = w.held.pop_back().unwrap();
+    w.input(Input::Stored { id, replicated: false });
+    w.expect(Who::B, "491");
+}
