@@ -9,7 +9,7 @@ use crate::clock::{Dice, ms, now};
 use crate::message::Message;
 use crate::network::{self, INSIDE, OUTSIDE};
 use crate::phone::{Notice, Phone, State};
-use crate::plan::{Plan, READY};
+use crate::plan::{Fault, Plan, READY};
 use crate::report::{Kind, Mark, Report};
 use crate::transactions::TIMEOUT;
 
@@ -105,8 +105,11 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn new(number: usize, plan: &Plan, mut dice: Dice) -> Call {
         // Half of the calls begin at once, and the others shortly before a fault.
-        let starts = match number % 2 {
-            0 => READY + dice.ms(0..300),
+        let small_mtu = plan.episodes.iter().find(|episode| episode.fault == Fault::SmallMtu);
+        let starts = match (number % 4, small_mtu) {
+            (0 | 2, _) => READY + dice.ms(0..300),
+            // The first record of a call is a large write, which such a link loses.
+            (3, Some(episode)) => episode.begins + dice.ms(0..1_000),
             _ => dice.pick(&plan.episodes).begins - dice.ms(0..700),
         };
         let group = dice.pick(&network::GROUPS);

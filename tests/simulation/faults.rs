@@ -21,6 +21,9 @@ const COMMAND_WITHIN: Duration = ms(2_000);
 const LONG_OUTAGE: Duration = ms(20_000);
 /// The time within which a leader behind a small MTU has given up first the leadership and then its addresses.
 const STEPS_ASIDE_WITHIN: Duration = ms(11_000);
+/// The largest message of the log that passes a small MTU. A run has too few calls to fill a real packet
+/// with a batch, so this limit loses the first record of a single call.
+const SMALL_MTU: usize = 400;
 /// The time after the repair of an MTU within which the stuck connections are replaced.
 const RECONNECTS_WITHIN: Duration = ms(3_000);
 /// The time within which a member looks again for one whose address has changed.
@@ -68,7 +71,7 @@ impl Ailments {
         let Some(bytes) = packet.size_on_log_connection() else { return false };
         let has_small_mtu = self.has(from, &[Fault::SmallMtu]) || self.has(to, &[Fault::SmallMtu]);
         let connection = self.log_connections.entry((from, to)).or_default();
-        let is_lost = connection.loses(now(), bytes, has_small_mtu);
+        let is_lost = connection.loses(now(), bytes, has_small_mtu.then_some(SMALL_MTU));
         if is_lost && !std::mem::replace(&mut self.has_lost_packet, true) {
             self.stalls_until = now() + STEPS_ASIDE_WITHIN;
         }

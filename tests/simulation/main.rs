@@ -78,8 +78,7 @@ const USUAL_QUEUE_SEEDS: u64 = 16;
 const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
 const USUAL_CARRIER_SEEDS: u64 = 24;
-/// Only about one seed in 50 has a small MTU that lasts until the cluster must serve again.
-const USUAL_LOG_SEEDS: u64 = 80;
+const USUAL_LOG_SEEDS: u64 = 20;
 const USUAL_ADDRESS_SEEDS: u64 = 32;
 
 #[derive(PartialEq, Eq)]

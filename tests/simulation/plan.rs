@@ -369,8 +369,8 @@ impl Script<'_> {
         let machine = Victim::Machine(self.dice.index(founders));
         if self.dice.percent(50) {
             let victim = self.dice.pick(&[Victim::Leader, Victim::Holder, machine]);
-            let is_long = self.dice.percent(50);
-            let lasts = self.dice.ms(if is_long { 14_000..16_000 } else { 1_000..11_000 });
+            let is_long = self.dice.percent(60);
+            let lasts = self.dice.ms(if is_long { 15_000..17_000 } else { 1_000..11_000 });
             return self.add(SmallMtu, victim, lasts);
         }
         let (begins, off_for) = (self.next, self.dice.ms(2_500..4_000));

@@ -8,6 +8,7 @@
 //! operator who is told of the failure does not expect them to take effect half a minute later.
 
 mod entries;
+mod repeats;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use sbc_base::backoff::Backoff;
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 
+use self::repeats::SessionForecast;
 use super::stall::STALLED_AFTER;
 use super::{Committed, Output, ProposeError, RaftNode, Time};
 use crate::state::Origin;
@@ -52,6 +54,8 @@ pub(super) struct Session {
     backoff: Duration,
     /// On a leader whose proposals have stalled: the last index of its log at that time.
     stalled_at: Option<u64>,
+    /// On a leader whose log has stalled: how far the sessions of all nodes are in that log.
+    forecast: SessionForecast,
 }
 
 struct Pending {
@@ -99,6 +103,7 @@ impl Session {
             progress_at: Time::ZERO,
             backoff: RESEND,
             stalled_at: None,
+            forecast: SessionForecast::default(),
         }
     }
 
@@ -248,7 +253,8 @@ impl RaftNode {
 
     /// Hands entries to raft-rs, which appends them or forwards them to the leader. False if it did
     /// not take all of them. All are then sent again; the sessions ignore duplicates.
-    fn step_proposals(&mut self, entries: Vec<Entry>) -> bool {
+    fn step_proposals(&mut self, mut entries: Vec<Entry>) -> bool {
+        self.drop_repeats(&mut entries);
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut taken = true;
@@ -381,7 +387,7 @@ impl RaftNode {
         }
         let stalled = self.session.in_flight > 0
             && self.now.saturating_sub(self.session.progress_at) > self.session.backoff;
-        // A leader that cannot commit would append every copy, and could compact none of them.
+        // Copies do not help a leader that cannot commit, and one of an earlier release appends them all.
         let is_log_advancing = self.now < self.applied_at + STALLED_AFTER;
         if stalled && (is_log_advancing || self.is_leader()) && !self.awaits_own_log() {
             self.counters.resent += 1;

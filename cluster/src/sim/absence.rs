@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::operator::Change;
 use super::world::{FAULTS_UNTIL, World};
-use super::{Plant, SEEDS_TO_FIND, run, seeds};
+use super::{Plant, SEEDS_TO_FIND, assert_seeds_pass, run, seeds};
 use crate::standing::Standing;
 use crate::types::NodeId;
 
@@ -55,9 +55,7 @@ impl World {
 
 #[test]
 fn invariants_hold_with_a_member_that_is_away() {
-    let seeds = seeds(ABSENT_SEEDS, 3);
-    let failure = |seed| run(seed, Plant::None).err().map(|why| format!("SEED={seed}: {why}"));
-    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_seeds_pass(seeds(ABSENT_SEEDS, 3), |seed| run(seed, Plant::None));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sbc_proto::cluster::v1::DeathNotice;
 
 use super::world::{Happening, World};
-use super::{ADDRESSES, GUARDED_SEEDS, Plant, run, seeds};
+use super::{ADDRESSES, GUARDED_SEEDS, Plant, assert_seeds_pass, run, seeds};
 use crate::config::Timing;
 use crate::raft_node::Input;
 use crate::types::NodeId;
@@ -74,9 +74,7 @@ impl World {
 
 #[test]
 fn invariants_hold_with_guardians() {
-    let seeds = seeds(GUARDED_SEEDS, 2);
-    let failure = |seed| run(seed, Plant::None).err().map(|why| format!("SEED={seed}: {why}"));
-    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_seeds_pass(seeds(GUARDED_SEEDS, 2), |seed| run(seed, Plant::None));
 }
 
 /// Messages and syncs take up to 8 ms each here.

@@ -165,6 +165,13 @@ fn seeds(base: u64, usual: u64) -> Range<u64> {
     first..first + number("SEEDS").unwrap_or(usual)
 }
 
+/// Plays every seed, and lists all that fail.
+#[track_caller]
+fn assert_seeds_pass<T>(seeds: Range<u64>, play: impl Fn(u64) -> Result<T, String>) {
+    let failure = |seed| play(seed).err().map(|why| format!("SEED={seed}: {why}"));
+    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+}
+
 #[test]
 fn invariants_hold_under_faults() {
     let seeds = seeds(0, 8);
@@ -196,9 +203,7 @@ fn invariants_hold_under_faults() {
 
 #[test]
 fn invariants_hold_with_mixed_hand_over_delays() {
-    let seeds = seeds(0, 5);
-    let failure = |seed| delays::run_mixed(seed).err().map(|why| format!("SEED={seed}: {why}"));
-    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_seeds_pass(seeds(0, 5), delays::run_mixed);
 }
 
 #[test]

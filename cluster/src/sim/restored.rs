@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::seeds;
 use super::small_mtu::MTU_SEEDS;
 use super::world::World;
+use super::{assert_seeds_pass, seeds};
 use crate::raft_node::{Input, RaftNode};
 use crate::types::NodeId;
 
@@ -111,7 +111,5 @@ fn play(seed: u64) -> Result<(), String> {
 
 #[test]
 fn invariants_hold_when_a_restored_majority_meets_the_members_with_the_latest_state() {
-    let seeds = seeds(MTU_SEEDS, 6);
-    let failure = |seed| play(seed).err().map(|why| format!("seed {seed}: {why}"));
-    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_seeds_pass(seeds(MTU_SEEDS, 6), play);
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::witness::WITNESS_SEEDS;
 use super::world::World;
-use super::{Plant, run, seeds};
+use super::{Plant, assert_seeds_pass, run, seeds};
 use crate::command::Command;
 use crate::raft_node::RaftNodeStatus;
 use crate::state::NodeState;
@@ -15,6 +15,8 @@ use crate::types::NodeId;
 
 /// From this seed on, links lose large packets too. Every other run has a witness.
 pub(super) const MTU_SEEDS: u64 = 5_000_000_000;
+/// The largest message that such a link passes.
+pub(super) const MTU: usize = 1_300;
 
 impl World {
     /// Gives the links of a node a small MTU, in both directions.
@@ -78,9 +80,7 @@ fn clusters() -> [(&'static str, World); 3] {
 
 #[test]
 fn invariants_hold_with_links_that_lose_large_packets() {
-    let seeds = seeds(MTU_SEEDS, 4);
-    let failure = |seed| run(seed, Plant::None).err().map(|why| format!("SEED={seed}: {why}"));
-    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
+    assert_seeds_pass(seeds(MTU_SEEDS, 4), |seed| run(seed, Plant::None));
 }
 
 #[test]
@@ -163,4 +163,37 @@ fn a_follower_stops_repeating_its_writes_to_a_leader_that_cannot_commit() {
     world.narrow_links.clear();
     world.pass(6).expect("invariants");
     assert!(world.status(follower).applied > waiting);
+}
+
+#[test]
+fn a_leader_that_cannot_commit_appends_a_repeated_write_only_once() {
+    let mut world = World::calm(2, 3);
+    let (_, leader) = world.settle(true).expect("settles");
+    let follower = world.ids().into_iter().find(|id| *id != leader).expect("a follower");
+    world.ids().into_iter().for_each(|id| world.narrow_links_of(id));
+    world.narrow_links.remove(&(follower, leader));
+    let core = |world: &World, id| {
+        let core = world.hosts[&id].core.as_ref().expect("it runs");
+        (core.sizes().0, core.counters().resent)
+    };
+    let (bytes_before, _) = core(&world, leader);
+    for _ in 0..50 {
+        world.write_large(follower).expect("invariants");
+    }
+    world.pass(3).expect("invariants");
+    assert!(core(&world, follower).1 >= 2, "the follower repeats its writes");
+    let appended = core(&world, leader).0 - bytes_before;
+    assert!((50 * 1_600..2 * 50 * 1_600).contains(&appended), "{appended} bytes");
+
+    world.narrow_links.clear();
+    world.pass(6).expect("invariants");
+    assert!(world.status(follower).pending < 50, "the writes are committed after the repair");
+}
+
+/// These seeds once filled the log with copies.
+#[test]
+fn the_log_stays_bounded_through_long_stalls() {
+    for seed in [5_001_700_033, 7_000_700_003] {
+        assert_seeds_pass(seed..seed + 1, |seed| run(seed, Plant::None));
+    }
 }

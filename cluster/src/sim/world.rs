@@ -11,7 +11,7 @@ use super::disk::{CLUSTER, Disk};
 use super::kernel::Kernel;
 use super::operator::Operator;
 use super::record::Record;
-use super::small_mtu::MTU_SEEDS;
+use super::small_mtu::{MTU, MTU_SEEDS};
 use super::witness::{FAR_MS, WITNESS_SEEDS};
 use super::{Chance, Plant};
 use crate::config::Timing;
@@ -588,7 +588,9 @@ impl World {
     fn transmit(&mut self, from: NodeId, to: NodeId, bytes: Bytes) {
         let has_small_mtu = self.narrow_links.contains(&(from, to));
         let connection = self.log_connections.entry((from, to)).or_default();
-        if !is_urgent(&bytes) && connection.loses(self.now, bytes.len(), has_small_mtu) {
+        if !is_urgent(&bytes)
+            && connection.loses(self.now, bytes.len(), has_small_mtu.then_some(MTU))
+        {
             return;
         }
         let copies = if self.chance.percent(2) { 2 } else { 1 };

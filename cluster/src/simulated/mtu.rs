@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-const MTU: usize = 1_300;
 /// The time after which keepalives have closed a connection that is stuck, and a new one is open.
 const STUCK_FOR: Duration = Duration::from_secs(3);
 
@@ -14,8 +13,9 @@ pub struct LogConnection {
 
 impl LogConnection {
     /// Whether a message of the log is lost. TCP delivers nothing behind a segment that never arrives.
-    pub fn loses(&mut self, now: Duration, bytes: usize, has_small_mtu: bool) -> bool {
-        if has_small_mtu && bytes > MTU && now >= self.stuck_until {
+    /// `mtu` is `None` on a sound link.
+    pub fn loses(&mut self, now: Duration, bytes: usize, mtu: Option<usize>) -> bool {
+        if mtu.is_some_and(|mtu| bytes > mtu) && now >= self.stuck_until {
             self.stuck_until = now + STUCK_FOR;
         }
         now < self.stuck_until
