@@ -17,8 +17,6 @@ mod memory;
 #[path = "../../tests/kernel/netns.rs"]
 mod netns;
 mod other;
-#[path = "../../tests/kernel/patience.rs"]
-mod patience;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;
 mod traffic;

@@ -19,8 +19,6 @@ mod load;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
 mod netns;
-#[path = "../../tests/kernel/patience.rs"]
-mod patience;
 mod relays;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;

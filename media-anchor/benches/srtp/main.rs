@@ -33,8 +33,6 @@ mod machine;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
 mod netns;
-#[path = "../../tests/kernel/patience.rs"]
-mod patience;
 mod relays;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;

@@ -14,11 +14,10 @@ use media_anchor::{
     DropReason, Event, EventSink, Handle, InterfaceId, Latch, MediaAnchor, Remote, SessionId, Side,
     SideSpec, StreamKind,
 };
-use sbc_kit::again;
+use sbc_kit::{again, scaled};
 
 use crate::call::{opened, waits};
 use crate::netns::{Net, available};
-use crate::patience::scaled;
 
 pub(crate) const ID: SessionId = SessionId(1);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);

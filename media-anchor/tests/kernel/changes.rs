@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use media_anchor::Side;
 use media_anchor::kernel::{KernelConfig, KernelMode};
 use media_anchor::offload::{FlowChange, FlowOutcome, Offload, Tuple, UserspaceReason};
+use sbc_kit::scaled;
 
 use crate::call::{Call, addr, apply, count, flow, flow_id, opened, opened_with, receive, waits};
 use crate::netns::{Net, Ns, available};
-use crate::patience::scaled;
 
 const WAYS: [KernelMode; 2] = [KernelMode::Nftables, KernelMode::Ebpf];
 

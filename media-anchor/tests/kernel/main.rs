@@ -10,7 +10,6 @@ mod frame;
 mod kernels;
 mod moves;
 mod netns;
-mod patience;
 mod privileges;
 mod recorded;
 mod renumbered;

@@ -3,6 +3,7 @@
 //!
 //! They need root or `unshare -Urn`. Without it, the tests are skipped.
 
+use sbc_kit::scaled;
 use std::fs::File;
 use std::io::{self, Write};
 use std::net::{SocketAddr, UdpSocket};
@@ -11,8 +12,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns, unshare};
-
-use crate::patience::scaled;
 
 /// One network namespace.
 pub(crate) struct Ns {

@@ -11,11 +11,11 @@ use media_anchor::offload::{self, Flow, FlowChange, UserspaceReason};
 use media_anchor::{Event, Processing, Side, StreamKind};
 use media_types::{RecordedFile, RecordingFault, RecordingFile, Tap};
 use nix::sched::{CloneFlags, unshare};
+use sbc_kit::scaled;
 
 use crate::anchored::{Bench, ID, PATIENCE};
 use crate::call::{Call, apply, count, opened};
 use crate::netns::{Net, available};
-use crate::patience::scaled;
 
 /// An RTP packet of A-law whose payload repeats one byte.
 fn packet(sequence: u16, timestamp: u32, byte: u8, len: usize) -> Vec<u8> {

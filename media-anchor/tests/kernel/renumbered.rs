@@ -6,12 +6,12 @@ use media_anchor::kernel::KernelMode;
 use media_anchor::offload::{Flow, FlowChange, Path, UserspaceReason};
 use media_anchor::{Processing, Side};
 use media_types::{AudioCodec, AudioFormat, Digit, EventFormat, Renumbering};
+use sbc_kit::scaled;
 
 use crate::anchored::{Bench, ID, PATIENCE};
 use crate::call::{Call, apply, opened, receive, waits};
 use crate::frame::Tap;
 use crate::netns::{Net, available};
-use crate::patience::scaled;
 
 fn packet(ssrc: u32, sequence: u16, timestamp: u32) -> Vec<u8> {
     let header = [&sequence.to_be_bytes()[..], &timestamp.to_be_bytes(), &ssrc.to_be_bytes()];

@@ -20,4 +20,4 @@ pub mod proc;
 mod wait;
 
 pub use noise::{damaged, noise};
-pub use wait::{PATIENCE, again, eventually, until, wait_for};
+pub use wait::{PATIENCE, again, eventually, scaled, until, wait_for};

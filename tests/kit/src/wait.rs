@@ -20,10 +20,15 @@ thread_local! {
     static IN_REQUESTS: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
+/// A time limit on this machine. Under emulation, a busy host may pass only a few packets a second.
+pub fn scaled(limit: Duration) -> Duration {
+    if is_guest() { limit * EMULATION_FACTOR } else { limit }
+}
+
 /// Polls `condition` until it returns a value; panics with `what` after `limit`.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
-    let limit = if is_guest() { limit * EMULATION_FACTOR } else { limit };
+    let limit = scaled(limit);
     let start = Instant::now();
     loop {
         let began = Instant::now();

@@ -19,11 +19,11 @@ use media_crypto::{MasterKey, Suite};
 use media_types::Keys;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
+use sbc_kit::scaled;
 
 use crate::anchored::{ID, interface, remote};
 use crate::call::{opened, receive, waits};
 use crate::netns::{Net, available};
-use crate::patience::scaled;
 
 /// Our addresses on sides A and B, and those of the peers.
 pub(crate) const V4: [&str; 4] = ["10.1.0.1", "10.2.0.1", "10.1.0.2:5000", "10.2.0.2:6000"];
