@@ -2,7 +2,7 @@
 # `deploy/image/build.sh`. They bootstrap their cluster automatically from the join key, which
 # `deploy/compose/key.sh` writes once. Its name is in .env: docker-compose 1 knows no `name` here.
 x-node: &node
-  image: ${SBC_IMAGE:-sbc:0.2.0}
+  image: ${SBC_IMAGE:-sbc:0.3.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

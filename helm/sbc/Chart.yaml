@@ -2,7 +2,7 @@ apiVersion: v2
 name: sbc
 description: A clustered Session Border Controller as a StatefulSet
 type: application
-version: 0.2.0
-appVersion: "0.2.0"
+version: 0.3.0
+appVersion: "0.3.0"
 kubeVersion: ">=1.20.0-0"
 keywords: [sip, sbc, rtp, voip]

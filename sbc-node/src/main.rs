@@ -18,7 +18,7 @@ use sbc_node::init::{self, Init};
 
 /// A Session Border Controller.
 #[derive(Parser)]
-#[command(version)]
+#[command(version = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("SBC_COMMIT"), ")"))]
 struct Args {
     #[command(subcommand)]
     command: Command,

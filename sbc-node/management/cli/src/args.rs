@@ -22,7 +22,8 @@ const GLOBAL: &str = "Global options";
 
 /// Inspect and control a running sbc-node.
 #[derive(Parser)]
-#[command(name = "sbcctl", version)]
+#[command(name = "sbcctl")]
+#[command(version = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("SBC_COMMIT"), ")"))]
 pub(crate) struct Args {
     /// The node's management socket.
     #[arg(long, global = true, env = "SBC_SOCKET", default_value = "/run/sbc/admin.sock", help_heading = GLOBAL)]
