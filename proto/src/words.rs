@@ -126,7 +126,7 @@ impl ConfigChange {
             return None;
         }
         let (version, names) = (self.version, names.join(", "));
-        Some(format!("version {version} is in force, but not known to run on {names}"))
+        Some(format!("version {version} is active, but not known to run on {names}"))
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use sbc_console::{Rights, Role, accounts};
 
-const ONE_FILE: &str = "This holds only on nodes that read this file. In a cluster, `sbcctl \
+const ONE_FILE: &str = "This applies only to nodes that read this file. In a cluster, `sbcctl \
                         accounts` keeps accounts for all nodes.";
 
 /// A subcommand of `sbc-node account`.
@@ -22,7 +22,7 @@ pub enum Account {
         /// view, operate or administer.
         #[arg(long)]
         role: Role,
-        /// May also play and download recordings, which no role includes.
+        /// Allow playing and downloading recordings. No role includes this right.
         #[arg(long)]
         recordings: bool,
         /// Bind the account to this tenant: it then sees and changes only the tenant's users and calls.

@@ -44,19 +44,20 @@ pub struct Init {
     /// The file to write.
     #[arg(default_value = "sbc.toml")]
     file: PathBuf,
-    /// Ask nothing: take this template, with the address of this machine and examples for the rest.
+    /// Use this template without asking questions. It is filled with this machine's address and
+    /// example values.
     #[arg(long, value_parser = names())]
     template: Option<String>,
-    /// Add this to the file, or to the template. It may be repeated, and asks nothing.
+    /// Add this part to the file or template, without asking questions. May be repeated.
     #[arg(long, value_parser = additions(), value_delimiter = ',')]
     add: Vec<String>,
-    /// The domain of the tenant that --add adds; without a tenant, that of the phones.
+    /// The domain of the tenant that --add adds, or the phones' domain if no tenant is added.
     #[arg(long, requires = "add", value_parser = domain)]
     domain: Option<String>,
     /// The country, such as DE or US, for the emergency numbers and the dialling prefixes.
     #[arg(long, value_name = "CODE", value_parser = Country::named)]
     country: Option<Country>,
-    /// Replace the file if it is there already.
+    /// Overwrite the file if it exists.
     #[arg(long)]
     force: bool,
 }
@@ -226,7 +227,7 @@ fn line(input: &mut impl BufRead, prompt: &str) -> Result<String, String> {
     let _ = output.write_all(prompt.as_bytes()).and_then(|()| output.flush());
     let mut text = String::new();
     match input.read_line(&mut text) {
-        Ok(0) => Err("the answers ended early: nothing was written".to_owned()),
+        Ok(0) => Err("the input ended early: nothing was written".to_owned()),
         Ok(_) => Ok(text.trim().to_owned()),
         Err(error) => Err(format!("standard input: {error}")),
     }
@@ -304,7 +305,7 @@ impl Draft {
         self.text =
             part.add_to(&self.text, Choices { domain, address: &address, ha1: &mut ha1 })?;
         if self.text.contains(&numbers) {
-            let meaning = format!("Beginning of the public numbers of the {}", part.name());
+            let meaning = format!("DID prefix of the {}", part.name());
             self.examples.push((numbers, meaning));
         }
         self.has_added_phones |= part == Part::Phones;
@@ -320,7 +321,7 @@ impl Draft {
         let template = self.fill(platform, &answers);
         let numbers = combine::numbers(&self.text);
         let text = combine::with_platform(&self.text, name, &template, &numbers)?;
-        examples.push((numbers, format!("Beginning of the numbers that are at {name}")));
+        examples.push((numbers, format!("Prefix of the numbers hosted at {name}")));
         // Only a part of the template is added, and the file may have the same values on purpose.
         examples.retain(|(it, _)| text.matches(it).count() > self.text.matches(it).count());
         self.examples.extend(examples);
@@ -459,7 +460,7 @@ fn witness_file(config: &Path) -> PathBuf {
 fn witness(config: &Path, values: &[(&str, String)]) -> Result<(), String> {
     let path = witness_file(config);
     create(&path, &WITNESS.fill(values))?;
-    say!("{}: written; on the witness, it takes the place of sbc.toml", path.display());
+    say!("{}: written; on the witness, use it as sbc.toml", path.display());
     Ok(())
 }
 
@@ -481,7 +482,7 @@ fn cell(
     key(config, &format!("join-{name}.key"))?;
     let path = cell_file(config, name);
     create(&path, &(schema_line() + &CELL.fill(&values) + fleet_shared_part(front)))?;
-    say!("{}: written; in that cell, it takes the place of sbc.toml", path.display());
+    say!("{}: written; in that cell, use it as sbc.toml", path.display());
     Ok(())
 }
 

@@ -37,18 +37,19 @@ enum Command {
         #[arg(long, short)]
         config: PathBuf,
     },
-    /// Check a configuration file: prints every problem with its line, exits 2 if there is any.
-    /// Names that do not resolve and addresses that this machine does not have are warnings.
-    /// A file in /etc/sbc is read as the service reads it: as its user, with /etc/default/sbc.
+    /// Check a configuration file: prints every problem with its line, and exits with 2 if there is
+    /// any. Names that do not resolve and addresses that this machine does not have are warnings. A
+    /// file in /etc/sbc is read as the service reads it: as the service's user, with
+    /// /etc/default/sbc.
     Check {
         file: PathBuf,
-        /// Only warn of mistakes with which a node can run, and of missing entries in the sections
-        /// that the cluster keeps, which may be provisioned trunks.
+        /// Report as warnings the errors that do not stop a node, and references to missing entries
+        /// of the shared configuration, which may be provisioned trunks.
         #[arg(long, env = "SBC_CHECK_LENIENT")]
         lenient: bool,
     },
-    /// Play the calls of a file through a configuration, without a server: prints where each goes
-    /// and what differs from the file, exits 1 if anything does.
+    /// Simulate a file of test calls against a configuration, without a running node. Prints how
+    /// each call is routed, and exits with 1 if a result differs from what the file expects.
     Test { file: PathBuf },
     /// Print an nftables ruleset that admits the configuration's ports and SSH, and drops other
     /// inbound traffic. Load it with `nft -f`.

@@ -94,7 +94,7 @@ fn refused_without_a_loop(machine: &Machine) {
     assert!(!refused.status.success());
     assert_eq!(machine.show("ActiveState"), "failed");
     assert!(
-        machine.journal().contains("/etc/sbc/sbc.toml:2: unknown key \"nonsense\""),
+        machine.journal().contains("/etc/sbc/sbc.toml:2: unknown setting \"nonsense\""),
         "{}",
         machine.journal()
     );

@@ -194,7 +194,7 @@ impl Operator {
     fn tests_routes(&mut self, faults: &[Fault]) {
         for (name, source, verdict, picture) in [
             ("far end forbids", "outside", "sends the call to", "route-test"),
-            ("no route", "branch", "Refused with 404", "route-test-refused"),
+            ("no route", "branch", "Rejected with 404", "route-test-refused"),
         ] {
             let fault = faults.iter().find(|fault| fault.name == name).expect("a fault");
             self.opens(&format!("/routes?source={source}"), "Test a route");

@@ -84,7 +84,7 @@ fn guards_rollback_and_provisioning(three: &Three) {
     assert!(is_done("trunks set acme class=customers peers=10.2.0.99"));
     assert!(is_done("trunks set acme max-calls=1"));
     let astray = "trunks set acme translate-in.match=^1 translate-in.replace=+1";
-    refused(node, astray, "calls to 112 would go another way from trunk acme");
+    refused(node, astray, "calls to 112 would be routed differently from trunk acme");
     assert!(is_done(&format!("{astray} --accept-losses")));
     let file = three.dir.path().join("numbers.csv");
     std::fs::write(&file, "number,to\n+491,acne\n+492,acme\n+493,amce\n").expect("a table");

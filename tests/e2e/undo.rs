@@ -251,7 +251,7 @@ fn an_earlier_change_is_taken_back_only_where_it_still_holds() {
     assert_eq!(plan["restored"], json!(["number +4930100: removed"]));
     assert_eq!(server.done("numbers list")["total"], 2);
     let undone = server.done(&rollback);
-    assert_eq!(undone["notes"], json!(["changed since, and not taken back: number +4930200"]));
+    assert_eq!(undone["notes"], json!(["changed since, and not rolled back: number +4930200"]));
     let left = server.done("numbers list");
     assert_eq!((&left["total"], &left["numbers"][0]["to"]), (&json!(1), &json!("beta")));
 }

@@ -198,7 +198,7 @@ fn takes_an_unconfirmed_change_back(three: &mut Three, before: &str, load: &Load
     three.kill(leader);
     wait_all_run(three, wrong + 1);
     assert!(!has_trunk(three.any(), "wrong") && has_trunk(three.any(), "beta"));
-    refused(three.any(), "config confirm", "taken back");
+    refused(three.any(), "config confirm", "rolled back");
     load.heard_again();
 
     assert_eq!(change(three, "config rollback 2")["version"], wrong + 2);

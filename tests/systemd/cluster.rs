@@ -90,7 +90,7 @@ pub(crate) fn upgrade_kill_and_bad_upgrade(packages: &Packages) {
     let pid = holder.show("MainPID");
     holder.write("etc/sbc/sbc.toml", &format!("[node]\nnonsense = 1\n{CONFIG}{CLUSTER}"));
     let said = upgrade(holder, "newer");
-    assert!(said.contains("sbc.toml:2: unknown key"), "{said}");
+    assert!(said.contains("sbc.toml:2: unknown setting"), "{said}");
     assert_eq!(holder.show("MainPID"), pid, "{said}");
 
     third.run("systemctl stop sbc");

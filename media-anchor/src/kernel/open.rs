@@ -122,7 +122,7 @@ fn choose(config: &KernelConfig) -> (Option<Box<dyn Backend>>, String) {
             Err(why) => (None, format!("ebpf: {why}")),
         },
         KernelMode::Auto | KernelMode::Required => match ebpf(config) {
-            Ok(backend) => (Some(backend), "the fastest way that works here".to_owned()),
+            Ok(backend) => (Some(backend), "selected automatically".to_owned()),
             Err(why) => match nftables(config) {
                 Ok(backend) => (Some(backend), format!("ebpf does not work here: {why}")),
                 Err(fault) => (None, format!("ebpf: {why}; nftables: {fault}")),

@@ -70,7 +70,7 @@ pub fn check_targets(
     let (earlier, provisioned) = (names_in(&fallback.document), names_in(provisioned));
     match named.iter().find(|name| !earlier.contains(*name) && !provisioned.contains(*name)) {
         Some(name) => Err(Status::failed_precondition(format!(
-            "{name:?} came with version {}, which may be taken back: confirm it first",
+            "{name:?} came with version {}, which may still be rolled back: confirm it first",
             waiting.version
         ))),
         None => Ok(()),

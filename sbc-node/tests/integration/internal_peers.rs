@@ -208,6 +208,6 @@ fn no_view_shows_the_placeholder_of_a_bot_a_centre_or_a_queue() {
     }
     assert!(!node.ctl_text("trunks list").1.contains("example.com"), "phones have no peer");
     let (_, page) = views.iter().find(|(name, _)| name.starts_with("/trunks/survey")).unwrap();
-    assert!(!page.contains("Probe now"));
+    assert!(!page.contains("Send OPTIONS ping"));
     assert_ne!(node.ctl_text(&format!("trunks disable {WAITING_ROOM_TRUNK}")).0, 0);
 }

@@ -170,7 +170,7 @@ impl Office {
         operator.sees("#plan", "will not reach the later routes");
         operator.sees("#plan", "of the answered calls would be refused");
         operator.inspects("edit-barring-plan");
-        operator.browser.follow("#plan button", "Apply and accept the losses");
+        operator.browser.follow("#plan button", "Apply despite the effect on calls");
         operator.sees("#outcome", "Barring rule bar-cuba is saved.");
         operator.inspects("routes-with-forms");
         self.expect(&[(CUBA, "403"), (CUBA_WITH_00, "403")]);
@@ -179,7 +179,7 @@ impl Office {
         operator.opens("/versions", "add route bar-cuba");
         operator.browser.follow("#versions tr", "add route in");
         operator.browser.follow("button", "Roll back");
-        operator.sees("#outcome", "is in force, with the document of");
+        operator.sees("#outcome", "is active, with the configuration of version");
         self.expect(&[(CUBA, "alpha 200"), (CUBA_WITH_00, "alpha 200")]);
     }
 
@@ -196,7 +196,7 @@ impl Office {
         operator.sees("#plan", "carriers");
         operator.inspects("edit-document");
         operator.browser.follow("#plan button", "Apply");
-        operator.sees("#outcome", "is in force.");
+        operator.sees("#outcome", "is active.");
         self.expect(&[NATIONAL, FAILING, CUBA, CUBA_WITH_00].map(|call| (call, "beta 200")));
     }
 }

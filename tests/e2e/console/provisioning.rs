@@ -14,7 +14,7 @@ impl Operator {
             std::fs::write(&file, text).expect("the configuration");
             wait_for("versions to be turned on", LONG, || node.try_ctl("config reload"));
         }
-        self.opens("/versions", "in force");
+        self.opens("/versions", "active");
         self.adds_a_trunk_after_a_mistake();
         for (form, fields, list) in [
             ("number", &[("name", "+49 30 777*"), ("target", "acme")][..], "+4930777*"),
@@ -84,7 +84,7 @@ impl Operator {
         self.inspects("version");
         self.opens("/versions/1", "Roll back");
         self.browser.follow("button", "Roll back");
-        self.sees("#outcome", "is in force, with the document of 1.");
+        self.sees("#outcome", "is active, with the configuration of version 1.");
         self.opens("/trunks?filter=acme", "1 trunk");
     }
 }

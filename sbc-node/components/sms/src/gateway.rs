@@ -316,7 +316,7 @@ impl Gateway {
         let CentreConfig { server: (host, port), trunk, .. } = &self.folders.config;
         let why = format!("{host}:{port}: {fault}");
         if self.fault.as_ref() != Some(&why) {
-            tracing::warn!(%trunk, error = why, "no bind to a message centre");
+            tracing::warn!(%trunk, error = why, "no bind to the SMSC");
         }
         self.fault = Some(why);
     }

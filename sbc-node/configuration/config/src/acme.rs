@@ -20,29 +20,27 @@ use super::secret::{SecretText, UrlText};
 
 /// `[acme]`
 ///
-/// The authority from which the certificates of `[[certificate]]` are ordered
+/// The ACME certificate authority (CA) that issues each `[[certificate]]`
 /// ([certificates.md](certificates.md)).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Acme {
-    /// The URL of the authority's directory, such as
-    /// `"https://acme-v02.api.letsencrypt.org/directory"`.
+    /// The CA's directory URL, such as `"https://acme-v02.api.letsencrypt.org/directory"`.
     directory: Spanned<UrlText>,
-    /// Has to be `true`: you agree to the authority's terms of service.
+    /// Must be `true`: you accept the CA's terms of service.
     accept_terms: Spanned<bool>,
-    /// Mail addresses for the authority's notices. Default: `[]`.
+    /// Email addresses for the CA's notices. Default: `[]`.
     #[serde(default)]
     contact: Vec<Spanned<String>>,
-    /// `"ADDR:PORT"` for HTTP challenges. The authority connects to port 80 of each domain.
+    /// `"ADDR:PORT"` for HTTP challenges. The CA connects to port 80.
     listen: Option<Spanned<SocketAddr>>,
-    /// PEM file with the authorities of the directory's own certificate. Default: those of the
-    /// system.
+    /// CA bundle (PEM) that verifies `directory`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// The key identifier of an external account binding, which commercial authorities demand.
+    /// Key ID for external account binding (EAB), which commercial CAs require.
     account_id: Option<Spanned<String>>,
-    /// Its HMAC key, in Base64; `${file:…}` keeps it out of this file.
+    /// The EAB HMAC key, in Base64.
     account_secret: Option<Spanned<SecretText>>,
-    /// The directory for the account and the certificates of a node without `[cluster]`.
+    /// Directory for the account and certificates, without `[cluster]`.
     data: Option<Spanned<PathBuf>>,
     /// Needed by DNS challenges.
     dns: Option<Spanned<AcmeDns>>,
@@ -50,8 +48,8 @@ pub(super) struct Acme {
 
 /// `[acme.dns]`
 ///
-/// Publishes the TXT records of DNS challenges: by updates to `server` (RFC 2136), or by the
-/// operator's service at `url`.
+/// Publishes the TXT records of DNS challenges, by dynamic updates to `server` (RFC 2136) or
+/// through your own service at `url`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct AcmeDns {
@@ -59,22 +57,21 @@ struct AcmeDns {
     server: Option<Spanned<String>>,
     /// The name of the TSIG key for `server`.
     key_name: Option<Spanned<String>>,
-    /// The algorithm of that key: also `"hmac-sha384"` or `"hmac-sha512"`. Default: `"hmac-sha256"`.
+    /// TSIG algorithm; also `"hmac-sha384"` or `"hmac-sha512"`. Default: `"hmac-sha256"`.
     algorithm: Option<Spanned<TsigAlgorithm>>,
-    /// The URL of the operator's service, which gets a POST for each record.
+    /// Your service, which receives a POST for each record.
     url: Option<Spanned<UrlText>>,
-    /// With `server` the TSIG key, in Base64. With `url` the key of the header `Sbc-Signature`.
+    /// With `server`: the TSIG key, in Base64. With `url`: the key for the `Sbc-Signature` header.
     secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
-    /// PEM file with the authorities of the certificate of `url`. Default: those of the system.
+    /// CA bundle (PEM) that verifies `url`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
 }
 
 /// `[[certificate]]`
 ///
-/// A certificate that is ordered from the authority of `[acme]` and renewed, once for all nodes. A
-/// file has up to 100.
+/// A certificate that the SBC obtains and renews through `[acme]`, for all nodes. Up to 100.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct OrderedCertificate {
@@ -89,7 +86,7 @@ pub(super) struct OrderedCertificate {
     /// `"rsa"` (2,048 bits) or `"ecdsa"` (P-256). Microsoft Teams needs RSA. Default: `"rsa"`.
     #[serde(default)]
     key_type: KeyType,
-    /// A profile of the authority, such as `"shortlived"`. Default: the authority's choice.
+    /// ACME profile, such as `"shortlived"`. Default: the CA's choice.
     profile: Option<String>,
 }
 
@@ -198,7 +195,7 @@ fn dns(cx: &mut Context<'_>, section: &Spanned<AcmeDns>) -> Option<DnsConfig> {
 fn update(cx: &mut Context<'_>, raw: &AcmeDns, server: &Spanned<String>) -> Option<UpdateConfig> {
     let foreign = [raw.token.as_ref().map(Spanned::span), raw.ca.as_ref().map(Spanned::span)];
     for span in foreign.into_iter().flatten() {
-        cx.problem(span, "this key belongs to url, not to server");
+        cx.problem(span, "this setting belongs to url, not to server");
     }
     let Some(address) = with_port(server.get_ref()) else {
         cx.problem(server.span(), "server is \"HOST[:PORT]\"");
@@ -236,7 +233,7 @@ fn service(cx: &mut Context<'_>, raw: &AcmeDns, url: &Spanned<UrlText>) -> Endpo
     let foreign =
         [raw.key_name.as_ref().map(Spanned::span), raw.algorithm.as_ref().map(Spanned::span)];
     for span in foreign.into_iter().flatten() {
-        cx.problem(span, "this key belongs to server, not to url");
+        cx.problem(span, "this setting belongs to server, not to url");
     }
     if let Err(mistake) = sbc_http::check(url.get_ref().expose()) {
         cx.problem(url.span(), mistake);

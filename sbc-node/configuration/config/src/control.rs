@@ -15,31 +15,29 @@ use super::{acme, raw};
 
 /// `[control]`
 ///
-/// The HTTP API with which programs follow and control live calls ([applications.md](applications.md)), add
-/// customers and change the configuration ([provisioning.md](provisioning.md)). Each of the three has a token of
-/// its own, and at least one is needed.
+/// The HTTP API for call control ([applications.md](applications.md)), provisioning and
+/// configuration changes ([provisioning.md](provisioning.md)). Each purpose uses its own token; set
+/// at least one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Control {
-    /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
-    /// `certificate` and `key`, or `certificate-name`.
+    /// `"ADDR:PORT"`. A non-loopback address needs `certificate` and `key`, or `certificate-name`.
     listen: Spanned<SocketAddr>,
-    /// The token for calls, users' settings, events and the history. Programs send it as
-    /// `Authorization: Bearer`. It has at least 16 characters; `${file:…}` keeps it out of this file.
+    /// Bearer token for calls, user settings, events and the history; at least 16 characters.
     token: Option<Spanned<SecretText>>,
-    /// The token for provisioned trunks and groups, numbers and blocked callers.
+    /// Token for provisioning trunks, groups, DIDs and blocked callers.
     pub(super) provision_token: Option<Spanned<SecretText>>,
-    /// The `provision-token` may also add, change and remove the users who register. Default: `false`.
+    /// Lets the `provision-token` also add, change and remove users. Default: `false`.
     #[serde(default)]
     provision_users: bool,
-    /// The token for the versions of the configuration: apply, confirm and rollback.
+    /// Token for applying, confirming and rolling back configuration versions.
     config_token: Option<Spanned<SecretText>>,
-    /// The tokens of tenants, by their domains: `{ "b.example" = "${file:b.token}" }`. Each sees and changes only
+    /// Tokens by tenant domain: `{ "b.example" = "${file:b.token}" }`. Each gives access only to
     /// [its own tenant](tenant-logins.md). Default: none.
     #[serde(default)]
     tenant_tokens: BTreeMap<Box<str>, Spanned<SecretText>>,
-    /// `"ADDR:PORT"` on which the holders of `tenant-tokens`, and nobody else, use gRPC. It has the certificate
-    /// of `listen`. Default: none.
+    /// `"ADDR:PORT"` of a gRPC listener that accepts only `tenant-tokens`. It uses the same
+    /// certificate as `listen`. Default: none.
     tenant_grpc: Option<Spanned<SocketAddr>>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
@@ -149,7 +147,7 @@ impl WebServer<'_> {
             (None, None, None) => {
                 let what = self.what;
                 let message = format!(
-                    "{what} over the network needs certificate and key: it is never served bare"
+                    "{what} over the network needs certificate and key: it is never served without TLS"
                 );
                 cx.problem(self.listen.span(), message);
             }

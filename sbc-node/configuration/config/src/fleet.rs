@@ -33,28 +33,28 @@ const NO_ANSWER: Duration = Duration::from_secs(2);
 /// The front's timer C. It only frees the state of a cell that has died.
 const RING_TIME: Duration = Duration::from_secs(3 * 3_600);
 const ATTEMPTS: usize = 16;
-const ONE_CORE: &str = "a core registrar with through-front serves only one cell";
+const ONE_CORE: &str = "an upstream registrar with through-front serves only one cell";
 
 /// `[fleet]`
 ///
-/// Several clusters behind one address; see [fleet-rules.md](fleet-rules.md). The front and all cells have the same
-/// section. Each of their nodes needs an interface with the name `fleet`.
+/// Several site clusters (cells) behind one edge proxy (front); see
+/// [fleet-rules.md](fleet-rules.md). All their nodes need this same section, and an interface named
+/// `fleet`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FleetText {
-    /// The secret that seals all messages between front and cells, 16 characters or more. Of a list, the first
-    /// one seals and all are accepted. `${file:…}` keeps it out of this file.
+    /// Secret that authenticates messages between the edge proxy and the site clusters; at least 16
+    /// characters. In a list, the first is used for sending and all are accepted.
     key: Vec<Spanned<SecretText>>,
-    /// The host by which peers know the front, with its port unless that is the default of their transport.
-    /// The cells write it into Contact and From.
+    /// The edge proxy's public `HOST[:PORT]`, which the site clusters put into Contact and From.
     address: Spanned<Advertise>,
-    /// The same for each interface that the front has at another host or port: `{ inside = "10.0.0.10:5070" }`.
+    /// Overrides `address` for individual interfaces: `{ inside = "10.0.0.10:5070" }`.
     #[serde(default)]
     addresses: BTreeMap<String, Spanned<Advertise>>,
-    /// The addresses of the front's interface `fleet`, or a name that has them. Without a port, they have
-    /// that of this node's interface.
+    /// Addresses or DNS name of the edge proxy's `fleet` interface. The port defaults to this
+    /// node's `fleet` port.
     front: Vec<Spanned<PeerText>>,
-    /// The cells.
+    /// The site clusters.
     cell: Vec<Spanned<CellText>>,
 }
 
@@ -68,13 +68,13 @@ impl FleetText {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct CellText {
-    /// Its nodes have this name in `node.cell`.
+    /// The name that its nodes set in `node.cell`.
     name: Spanned<String>,
-    /// The addresses of its interface `fleet`, written like those of `fleet.front`.
+    /// Addresses of its `fleet` interface, in the format of `fleet.front`.
     peers: Vec<Spanned<PeerText>>,
     /// Its share of the calls and of the limits, 1 to 1000. Default: `1`.
     weight: Option<Spanned<u32>>,
-    /// The domains of `[registrar]` whose users live here. Default: none.
+    /// The `[registrar]` domains whose users this site cluster serves. Default: none.
     #[serde(default)]
     tenants: Vec<Spanned<String>>,
 }

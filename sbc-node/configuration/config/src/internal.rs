@@ -45,7 +45,7 @@ pub(super) fn name_clash(file: &raw::File, index: usize) -> Option<(Range<usize>
     let other = others.find(|other| *other != name && peer_of(other) == peer)?;
     let message = format!(
         "the names \"{name}\" and \"{other}\" have the same hash, by which the SBC tells bots and \
-         message centres apart: rename the new trunk"
+         SMSCs apart: rename the new trunk"
     );
     Some((trunk.name.span(), message))
 }

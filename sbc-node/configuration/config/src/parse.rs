@@ -243,16 +243,16 @@ fn reword(message: &str) -> String {
     let message = message.trim();
     let Some((key, rest)) = message.strip_prefix("unknown field `").and_then(|m| m.split_once('`'))
     else {
-        return message.replace("missing field", "missing key").replace('`', "\"");
+        return message.replace("missing field", "missing setting").replace('`', "\"");
     };
     // Every second piece between backticks is a known key.
     let known: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
     let nearest = known.iter().map(|k| (strsim::levenshtein(key, k), *k)).min();
     match nearest {
         Some((distance, nearest)) if distance <= 1 + key.len() / 4 => {
-            format!("unknown key \"{key}\"; did you mean \"{nearest}\"?")
+            format!("unknown setting \"{key}\"; did you mean \"{nearest}\"?")
         }
-        _ => format!("unknown key \"{key}\"; known here: {}", known.join(", ")),
+        _ => format!("unknown setting \"{key}\"; known here: {}", known.join(", ")),
     }
 }
 
@@ -443,11 +443,11 @@ mod tests {
             problems(text),
             [
                 "line 2: name is a text: write \"7\", not 7",
-                "line 3: unknown key \"max-call\"; did you mean \"max-calls\"?",
-                "line 4: unknown key \"whatever\"; known here: name, max-calls",
+                "line 3: unknown setting \"max-call\"; did you mean \"max-calls\"?",
+                "line 4: unknown setting \"whatever\"; known here: name, max-calls",
                 "line 7: list is a whole number, not \"x\"",
                 "line 7: list: 300 is too large",
-                "line 10: missing key \"id\"",
+                "line 10: missing setting \"id\"",
                 "line 13: id is a whole number, not true",
             ]
         );

@@ -27,30 +27,31 @@ use crate::{Document, raw};
 
 /// `[class.portal]`
 ///
-/// The bounds of the holder of the `provision-token`, for the trunks of this class. Once a class has
-/// them, that token changes only such trunks, their groups and their numbers. See
-/// [provisioning.md](provisioning.md#bounds-of-a-portal).
+/// The API scope: limits what the `provision-token` may do with trunks of this template. Once any
+/// template defines a scope, the token can change only trunks of templates with a scope, and their
+/// groups and DIDs. See [provisioning.md](provisioning.md#bounds-of-a-portal).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawBounds {
-    /// The keys of a trunk that the portal may set. Default: `["peers", "sources"]`.
+    /// The trunk settings that the token may set. Default: `["peers", "sources"]`.
     keys: Option<Vec<Spanned<String>>>,
-    /// The highest `max-calls` that it may set. Default: that of the class.
+    /// Highest permitted `max-calls`. Default: the template's value.
     max_calls: Option<u32>,
-    /// The highest `max-cps`. Default: that of the class.
+    /// Highest permitted `max-cps`. Default: the template's value.
     max_cps: Option<f64>,
-    /// The values that it may give some of `keys`: `{ attestation = ["B", "C"] }`. Default: any.
+    /// Permitted values for settings in `keys`: `{ attestation = ["B", "C"] }`. Default: any.
     #[serde(default)]
     values: BTreeMap<String, Vec<Spanned<String>>>,
-    /// Peers and sources lie within these networks, and no peer is a name. Default: anywhere.
+    /// Peers and sources must be IP addresses within these networks. Default: anywhere.
     #[serde(default)]
     networks: Vec<Spanned<String>>,
-    /// The most addresses in the sources of one trunk. A /64 of IPv6 counts as one. Default: `256`.
+    /// Maximum addresses in one trunk's `sources`. An IPv6 /64 counts as one. Default: `256`.
     max_addresses: Option<u32>,
-    /// The numbers of its trunks, and of the users that it keeps, begin with one of these. Default: any.
+    /// Permitted prefixes for the DIDs of trunks and users. Default: any.
     #[serde(default)]
     numbers: Vec<Spanned<String>>,
-    /// Their fallbacks begin with one of these. None is an emergency number. Default: any.
+    /// Permitted prefixes for the fallback numbers of DIDs. Emergency numbers are never permitted.
+    /// Default: any.
     #[serde(default)]
     fallbacks: Vec<Spanned<String>>,
 }
@@ -70,7 +71,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingC
     portal.emergency = routing.admission.emergency.iter().map(ToString::to_string).collect();
     for (raw, trunk) in file.trunk.iter().zip(&routing.trunks) {
         if let Some(own) = &raw.get_ref().portal {
-            cx.problem(own.span(), "portal is a key of a [[class]]");
+            cx.problem(own.span(), "portal is a setting of a [[class]]");
         }
         if cx.document(&raw.span()) != Document::Provisioned {
             continue;
@@ -103,7 +104,7 @@ fn classes(cx: &mut Context<'_>, file: &raw::File) -> HashMap<String, Arc<Bounds
     let has_portal = file.control.as_ref().is_some_and(|it| it.get_ref().provision_token.is_some());
     for class in all.filter(|_| has_portal && classes.is_empty()) {
         let message = format!(
-            "class \"{}\" has no [class.portal], so the provision-token may set every key of a trunk",
+            "class \"{}\" has no [class.portal], so the provision-token may change every setting of a trunk",
             class.name
         );
         cx.warning(class.name.span(), message);

@@ -175,7 +175,7 @@ fn text_of(kind: Kind, name: &str, keys: &Table) -> String {
 
 pub(crate) fn from_json(key: &str, json: &Json) -> Result<Value, String> {
     Ok(match json {
-        Json::Null => return Err(format!("{key} is null: leave the key out")),
+        Json::Null => return Err(format!("{key} is null: leave the setting out")),
         Json::Bool(switch) => Value::Boolean(*switch),
         Json::String(text) => Value::String(text.clone()),
         // JSON does not tell 10.0 from 10.
@@ -241,8 +241,11 @@ pub(crate) fn refusals(document: &DeTable<'_>) -> Vec<Unfit> {
 fn refuse(key: &str, value: &Spanned<DeValue<'_>>, form: Option<&Form>, found: &mut Vec<Unfit>) {
     match value.get_ref() {
         _ if form.is_some_and(|form| is_refused(key, form)) => {
-            let why =
-                if key == "portal" { "is a key of a class" } else { "names a file or a database" };
+            let why = if key == "portal" {
+                "is a setting of a class"
+            } else {
+                "names a file or a database"
+            };
             let message = format!("{key} cannot be provisioned: it {why}");
             found.push((value.span(), message));
         }

@@ -27,68 +27,64 @@ use sbc_policy::users::Source;
 
 /// `[registrar]`
 ///
-/// Phones that register here. Their trunk holds the rules for all of them (codecs, headers, limits,
-/// failover) and has neither peers nor sources:
+/// Lets phones register with the SBC. One trunk without peers or sources holds the settings for all
+/// phones on its interface (codecs, headers, limits, failover):
 ///
-/// - Phones register on the interface of this trunk.
-/// - A route with the trunk as `target` calls phones where they are registered.
-/// - A route with the trunk as `source` takes calls from phones.
+/// - A route with this trunk as `target` calls registered phones.
+/// - A route with this trunk as `source` matches calls from phones.
 ///
-/// Phones on several interfaces have a trunk on each. The trunk is `symmetric`, and its `latch` is
-/// `"force"` unless it says `"off"`. See [phones.md](phones.md).
+/// The trunk is always `symmetric`, and its `latch` is `"force"` unless set to `"off"`. See
+/// [phones.md](phones.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Registrar {
-    /// Name of the phones' trunk, or a list with one trunk for each interface on which phones
-    /// register. A route to one of them reaches users wherever they are registered.
+    /// The phones' trunk, or a list with one trunk per interface. A route to any of them reaches
+    /// users on all of them.
     pub(super) trunk: Vec<Spanned<String>>,
     /// Domains that it serves.
     domains: Vec<Spanned<String>>,
-    /// Further hosts of these domains. With `{ "192.0.2.10" = "example.com" }`, `bob@192.0.2.10` is
-    /// the user `bob@example.com`. Default: none.
+    /// Alternative names for these domains. With `{ "192.0.2.10" = "example.com" }`,
+    /// `bob@192.0.2.10` is the user `bob@example.com`. Default: none.
     #[serde(default)]
     domain_aliases: BTreeMap<String, Spanned<String>>,
-    /// Each domain is a customer of its own: its phones are challenged with the domain as realm, its users
-    /// may have the names of others, and calls of users stay in it unless a route names another
-    /// `domain`. Default: `false`.
+    /// Makes each domain a separate tenant with its own realm and user names. Calls stay within the
+    /// tenant unless a route specifies another `domain`. Default: `false`.
     #[serde(default)]
     tenants: bool,
-    /// Digest authentication of every request that a phone sends outside dialogs, whatever its
-    /// method. Default: `true`.
+    /// Requires digest authentication for out-of-dialog requests from phones. Default: `true`.
     #[serde(default = "yes")]
     auth: bool,
-    /// Realm of the challenges; the users' HA1 are made with it. Default: the first domain.
+    /// Digest realm. The users' HA1 hashes depend on it. Default: the first domain.
     realm: Option<Spanned<String>>,
-    /// `["SHA-256", "MD5"]`, offered in this order. By default, only those that some user has an
-    /// HA1 for: some phones (libre 1.1) fail at a challenge that they do not know instead of
-    /// reading on. Default: those of the users.
+    /// Digest algorithms in the order offered: `["SHA-256", "MD5"]`. Some phones fail on an
+    /// algorithm that they do not know. Default: those for which any user has an HA1.
     #[serde(default)]
     algorithms: Vec<Spanned<String>>,
-    /// Methods that phones may use outside dialogs without digest and without a check of
-    /// their From. All others are challenged, unknown ones included. Default: `["OPTIONS"]`.
+    /// Out-of-dialog methods that phones may send without authentication or a From check. Default:
+    /// `["OPTIONS"]`.
     open_methods: Option<Vec<Spanned<String>>>,
-    /// The time for which a challenge is valid. Default: `"5m"`.
+    /// Validity of a digest nonce. Default: `"5m"`.
     nonce_lifetime: Option<Spanned<Span>>,
-    /// Secrets for time-limited credentials, as web applications give them to browsers: the name is
-    /// `UNIXTIME:USER`, the password base64 of HMAC-SHA-1 over that name. Such a user needs no entry.
-    /// `${file:…}` keeps them out of this file. Default: none.
+    /// Secrets for time-limited credentials, which web applications issue to browsers. The user
+    /// name is `UNIXTIME:USER`, and the password its HMAC-SHA-1 in Base64. These users need no
+    /// `[[user]]`. Default: none.
     #[serde(default)]
     pub(super) ephemeral_secrets: Vec<Spanned<SecretText>>,
-    /// TURN servers that browsers get with these credentials.
+    /// TURN servers for those browsers.
     pub(super) turn: Option<Spanned<super::turn::Turn>>,
-    /// Shorter registrations get 423. Default: `"60s"`.
+    /// Shorter registrations are rejected with 423. Default: `"60s"`.
     min_expires: Option<Spanned<Span>>,
-    /// For a REGISTER that names no time. Default: `"1h"`.
+    /// Expiry for a REGISTER that requests none. Default: `"1h"`.
     default_expires: Option<Spanned<Span>>,
     /// Longer registrations are shortened. Default: `"2h"`.
     max_expires: Option<Spanned<Span>>,
     /// Per user, 1 to 100. Default: `10`.
     max_contacts: Option<Spanned<usize>>,
-    /// The treatment of a contact beyond `max-contacts`: it replaces the oldest one, or gets 403
-    /// (`"reject"`). Default: `"replace-oldest"`.
+    /// A contact beyond `max-contacts` replaces the oldest, or is rejected with 403 (`"reject"`).
+    /// Default: `"replace-oldest"`.
     #[serde(default)]
     when_full: Overflow,
-    /// Contacts on the node; further ones get 503. Default: `1000000`.
+    /// Maximum contacts per node; the excess is rejected with 503. Default: `1000000`.
     max_bindings: Option<Spanned<usize>>,
     /// `"<sip:host;lr>"`, sent in every 200 (RFC 3608).
     #[serde(default)]
@@ -99,90 +95,91 @@ pub(super) struct Registrar {
     keepalive: KeepaliveText,
     /// Time between two keepalives. Default: `"30s"`.
     keepalive_interval: Option<Spanned<Span>>,
-    /// Longer gaps are tried up to this, at most 1h, to learn what each NAT allows; needs
+    /// Lets the keepalive interval grow up to this (at most 1h) if a phone's NAT allows it. Needs
     /// `"options"` or `"stun"`. Default: `keepalive-interval`.
     keepalive_longest: Option<Spanned<Span>>,
-    /// Unanswered keepalives in a row after which a phone counts as gone; 0 for never. Default:
-    /// `3`.
+    /// Consecutive missed keepalives after which a phone counts as unreachable; 0 for never.
+    /// Default: `3`.
     keepalive_misses: Option<u8>,
-    /// A replicated binding is written for at least this long, so that not every short refresh is a
-    /// write. Default: `"10m"`.
+    /// Minimum lifetime of a replicated binding, so that frequent refreshes need fewer cluster
+    /// writes. Default: `"10m"`.
     store_ahead: Option<Spanned<Span>>,
     /// File of more users, changed by `sbcctl users`; see [users.md](users.md).
     pub(super) users_file: Option<Spanned<PathBuf>>,
-    /// File of short numbers: `user,dialled,number`. The user is a name or an address of record;
-    /// without one, or as `*`, the line is for all users.
+    /// Speed dial file with lines `user,dialled,number`. `user` is a name or AOR; empty or `*`
+    /// means all users.
     speed_dials: Option<Spanned<PathBuf>>,
     /// Codes that users dial to change their settings.
     #[serde(default)]
     feature_codes: CodesText,
-    /// Phones that sleep until a push notification wakes them.
+    /// Push notifications for sleeping phones.
     pub(super) push: Option<Spanned<super::push::Push>>,
     /// Users in a database.
     pub(super) sql: Option<Spanned<lookup::SqlText>>,
     /// RADIUS servers that check users.
     pub(super) radius: Option<Spanned<lookup::RadiusText>>,
-    /// Contacts of equal q ring at the same time; `"serial"`: one after the other. Default:
+    /// Contacts with equal q-values ring in `"parallel"` or one by one (`"serial"`). Default:
     /// `"parallel"`.
     #[serde(default)]
     fork: ForkText,
-    /// Domains whose registrar is behind a trunk.
+    /// Upstream registrars.
     #[serde(default)]
     upstream: Vec<Spanned<UpstreamText>>,
 }
 
 /// `[registrar.feature-codes]`
 ///
-/// Digits of the codes by which users forward their calls. With `always = "21"`, `*21*NUMBER#` forwards all
-/// calls and `#21#` ends that. None is in use by default. See [office.md](office.md).
+/// Star codes that users dial. With `always = "21"`, `*21*NUMBER#` forwards all calls and `#21#`
+/// cancels that. All are disabled by default. See [office.md](office.md).
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct CodesText {
-    /// All calls; usually `"21"`.
+    /// Forwards all calls; usually `"21"`.
     always: Option<Spanned<String>>,
-    /// Calls while the user is busy or declines; usually `"67"`.
+    /// Forwards on busy or decline; usually `"67"`.
     busy: Option<Spanned<String>>,
-    /// Calls that are not answered; usually `"61"`. `*61*NUMBER*15#` also sets the time.
+    /// Forwards on no answer; usually `"61"`. `*61*NUMBER*15#` also sets the ring time.
     no_answer: Option<Spanned<String>>,
-    /// Calls while no phone of the user is registered; usually `"62"`.
+    /// Forwards while no phone is registered; usually `"62"`.
     offline: Option<Spanned<String>>,
     /// Do not disturb: `*26#` and `#26#` for `"26"`.
     do_not_disturb: Option<Spanned<String>>,
     /// An [agent](queues.md#agents) logs in by `*45#` and out by `#45#`, for `"45"`; for one queue by `*45*600#`
     /// and `#45*600#`.
     agent_login: Option<Spanned<String>>,
-    /// An agent pauses by `*46#` and goes on by `#46#`, for `"46"`.
+    /// With `"46"`, an agent pauses with `*46#` and resumes with `#46#`.
     agent_pause: Option<Spanned<String>>,
     /// Picks up the call that has rung longest in the user's pickup groups. Written in full; usually `"*8"`.
     pickup: Option<Spanned<String>>,
-    /// Picks up the call of the user whose name or alias follows; usually `"**"`. With this key or
-    /// `pickup`, the SBC also carries out the pickups of BLF buttons itself.
+    /// Picks up a call to the extension dialled after the code; usually `"**"`. With this or
+    /// `pickup` set, the SBC also handles pickup by BLF button.
     directed_pickup: Option<Spanned<String>>,
 }
 
 /// `[[registrar.upstream]]`
 ///
-/// The registrar of these domains is behind a trunk (registration cache, mid-registrar); see
-/// [phones-pbx.md](phones-pbx.md). The SBC does not challenge their phones.
+/// Relays registrations to an upstream registrar, such as a PBX (registration cache,
+/// mid-registrar); see [phones-pbx.md](phones-pbx.md). The SBC does not challenge these phones.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct UpstreamText {
-    /// Its peers are the registrars, tried in order.
+    /// The trunk whose peers are the upstream registrars, tried in order.
     trunk: String,
-    /// Domains whose registrar it is. Default: all that are served.
+    /// Domains of this upstream registrar. Default: all `registrar.domains`.
     #[serde(default)]
     domains: Vec<String>,
     /// `"contact"`: one long registration per contact; `"aor"`: one per user; `"mirror"`: every
-    /// REGISTER is passed on with the phone's own times. Default: `"contact"`; with `ims` only `"mirror"`.
+    /// REGISTER is relayed with the phone's expiry. Default: `"contact"`; with `ims` only
+    /// `"mirror"`.
     mode: Option<UpstreamMode>,
-    /// Requested from the core registrar in the modes `contact` and `aor`. Default: `"1h"`.
+    /// Expiry requested from the upstream registrar in modes `contact` and `aor`. Default: `"1h"`.
     expires: Option<Spanned<Span>>,
-    /// The core challenges every call and message of its phones, also those that the SBC sends it. A
-    /// phone whose address has changed since it registered may then call at once. Otherwise the SBC asks for
-    /// its password if it knows the user, and answers 403 if not. Default: `false`.
+    /// Declares that the upstream registrar challenges every call and message, so a phone may call
+    /// from an address that it has not registered. Otherwise the SBC challenges that phone itself,
+    /// or answers 403 for an unknown user. Default: `false`.
     #[serde(default)]
     challenges_all: bool,
-    /// The registrar is an [IMS core](ims.md), and the SBC takes the place of its P-CSCF for SIP digest.
+    /// The registrar is an [IMS core](ims.md), and the SBC acts as its P-CSCF for SIP digest.
     /// Default: `false`.
     #[serde(default)]
     ims: bool,
@@ -468,7 +465,10 @@ fn domain_aliases(
         } else if !policy.serves(domain) {
             cx.problem(span, format!("the domain \"{domain}\" is not served"));
         } else if policy.upstream_of(domain).is_some() {
-            cx.problem(span, format!("\"{domain}\" has a core registrar, so it has no aliases"));
+            cx.problem(
+                span,
+                format!("\"{domain}\" has an upstream registrar, so it has no aliases"),
+            );
         } else if !aliases.insert(alias, domain) {
             cx.problem(span, format!("the alias \"{alias}\" is there twice"));
         }

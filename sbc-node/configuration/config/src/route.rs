@@ -102,7 +102,7 @@ fn check_provisioned_sources(cx: &mut Context<'_>, file: &raw::File, trunks: &[T
             let shared = taken.overlapping(&source.net);
             if let Some((_, owner)) = shared.and_then(|net| owners.get(&(trunk.interface, net))) {
                 let message = format!(
-                    "{} overlaps the sources of trunk \"{owner}\" of the operator's document",
+                    "{} overlaps the sources of trunk \"{owner}\" of the operator's shared configuration",
                     source.net
                 );
                 cx.dependent(sources_span(raw), message);
@@ -132,7 +132,7 @@ fn check_provisioned_tls(cx: &mut Context<'_>, file: &raw::File) {
             let Some(owner) = owners.get(&server) else { continue };
             if rules(trunk).into_iter().zip(rules(owner)).any(|(has, first)| has && !first) {
                 let message = format!(
-                    "its keys for TLS would also apply to trunk \"{}\" of the operator's document",
+                    "its keys for TLS would also apply to trunk \"{}\" of the operator's shared configuration",
                     owner.name.get_ref()
                 );
                 cx.dependent(peer.span(), message);

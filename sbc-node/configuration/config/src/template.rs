@@ -104,13 +104,13 @@ pub struct User {
 }
 
 const OWN_ADDRESS: Question = Question {
-    text: "Address of this machine on the outside",
+    text: "Address of this machine on the external network",
     example: "192.0.2.10",
     kind: Kind::Ipv4,
     fallback: Fallback::OwnAddress,
 };
 const PUBLIC_ADDRESS: Question = Question {
-    text: "Address that the outside sees (another one if this machine is behind NAT)",
+    text: "Public address (differs if this machine is behind NAT)",
     example: "203.0.113.10",
     kind: Kind::Ipv4,
     fallback: Fallback::Earlier(0),
@@ -192,7 +192,7 @@ const fn platform(
 pub const TEMPLATES: &[Template] = &[
     Template {
         name: "office",
-        about: "a provider that wants a registration, a PBX and phones",
+        about: "a provider that requires registration, a PBX and phones",
         text: single!("template/office.toml"),
         questions: &[
             OWN_ADDRESS,
@@ -381,7 +381,7 @@ pub const TEMPLATES: &[Template] = &[
         ),
         questions: &[
             DEVICE,
-            node("Floating address of the front", "10.0.0.10"),
+            node("Virtual IP of the edge proxy (front)", "10.0.0.10"),
             node("Address of the front's first node", "10.0.0.11"),
             node("Address of the front's second node", "10.0.0.12"),
             node("Address of the front's third node", "10.0.0.13"),

@@ -206,7 +206,7 @@ failover = { codes = [200] }
 "#;
     let want = [
         "line 3: 0 is not in 1 to 64",
-        "line 4: unknown key \"colour\"; known here: name, cell, shards, drain-time, user-agent, configuration, apply-edits, proxy-key-file",
+        "line 4: unknown setting \"colour\"; known here: name, cell, shards, drain-time, user-agent, configuration, apply-edits, proxy-key-file",
         "line 8: media ports 5000-5999 of interface \"inside\" overlaps listener udp://10.0.0.10:5060 of interface \"inside\"",
         "line 10: the name \"out side\" is not 1 to 64 letters, digits, \"-\", \"_\" or \".\"",
         "line 11: \"udp://192.0.2.10:70000\" is not a listener such as \"udp://192.0.2.1:5060\"",

@@ -103,7 +103,7 @@ fn one(
         }
         Some(_) => {}
         None if !needs_peers => {}
-        None => cx.dependent(raw.name.span(), "missing key \"interface\""),
+        None => cx.dependent(raw.name.span(), "missing setting \"interface\""),
     }
     if raw.peers.is_empty() && raw.sources.is_empty() && users.is_none() && needs_peers {
         cx.dependent(raw.name.span(), "the trunk has neither peers nor sources");

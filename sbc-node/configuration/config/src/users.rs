@@ -24,46 +24,46 @@ pub(super) struct UserText {
     domain: Option<Spanned<String>>,
     /// Hex of MD5 of `name:realm:password`.
     ha1_md5: Option<Spanned<SecretText>>,
-    /// Hex of SHA-256 of `name:realm:password`. While `auth` is on, only a user with `locked` or
-    /// `forward` may lack both; it cannot log in.
+    /// Hex of SHA-256 of `name:realm:password`. With `auth`, a user needs one of the two hashes,
+    /// unless `locked` or `forward` is set.
     ha1_sha256: Option<Spanned<SecretText>>,
-    /// No password fits, but the user keeps its addresses and aliases. Default: `false`.
+    /// Blocks authentication. The user keeps its addresses and DIDs. Default: `false`.
     #[serde(default)]
     locked: bool,
     /// Addresses of record that the user may register and call from; `user` or
     /// `user@domain`. Default: the name at every domain.
     #[serde(default)]
     addresses: Vec<Spanned<String>>,
-    /// Numbers and other names that ring the first address. `"+4930555*"` is a block of numbers: all
-    /// that begin with these digits. Calls to it have the dialled number in the Request-URI.
+    /// DIDs and other names that ring the user's first address. `"+4930555*"` is a DID range; calls
+    /// to it keep the dialled number in the Request-URI.
     #[serde(default)]
     aliases: Vec<Spanned<String>>,
     /// The number that carriers and PBXs see when the user calls. Default: the name in From.
     caller_id: Option<Spanned<String>>,
-    /// The number of line keys that the user's phones share, up to 24. A
-    /// [shared line](shared-lines.md) needs `[presence]`. Default: `0`.
+    /// Number of [shared line](shared-lines.md) appearances, up to 24. Needs `[presence]`. Default:
+    /// `0`.
     appearances: Option<Spanned<u8>>,
-    /// Number or user to which all calls of the user go. Users change this and the following keys by
-    /// `sbcctl users set` or by feature codes.
+    /// Forwards all calls to this number or user. `sbcctl users set` and feature codes can change
+    /// the forwarding and DND settings.
     forward: Option<Spanned<String>>,
-    /// … to which calls go while the user is busy or declines.
+    /// Forwarding target when the user is busy or declines.
     forward_busy: Option<Spanned<String>>,
-    /// … to which calls go that are not answered within `ring-time`.
+    /// Forwarding target when nobody answers within `ring-time`.
     forward_no_answer: Option<Spanned<String>>,
-    /// … to which calls go while no phone of the user is registered.
+    /// Forwarding target while no phone is registered.
     forward_offline: Option<Spanned<String>>,
     /// The phones do not ring; callers hear that the user is busy. Default: `false`.
     #[serde(default)]
     do_not_disturb: bool,
-    /// The time for which the phones ring, 5s to 10m. Default: `"20s"` with `forward-no-answer`,
-    /// otherwise the `ring-timeout` of their trunk.
+    /// Ring time, 5s to 10m. Default: `"20s"` with `forward-no-answer`, otherwise the
+    /// `ring-timeout` of their trunk.
     ring_time: Option<Spanned<Span>>,
     /// The user may call with any From, like all users of a trunk with `foreign-callers`. Default:
     /// `false`.
     #[serde(default)]
     foreign_callers: bool,
-    /// In a cluster, `sbcctl users` and the console can change or remove the user, and their change then
-    /// takes the place of this entry. It does not apply with `locked` or `foreign-callers`. Default: `false`.
+    /// In a cluster, lets `sbcctl users` and the console override or remove this entry. Ignored
+    /// with `locked` or `foreign-callers`. Default: `false`.
     #[serde(default)]
     editable: bool,
 }
@@ -184,7 +184,7 @@ fn domains_of(cx: &mut Context<'_>, text: &UserText, policy: &RegistrarPolicy) -
         if let Some(message) = super::tenants::ambiguity(&text.name, policy) {
             cx.warning(
                 text.name.span(),
-                format!("{message} by the key domain; the first one applies"),
+                format!("{message} by the setting domain; the first one applies"),
             );
         }
         let all = if policy.tenants { 1 } else { policy.domains.len() };

@@ -25,15 +25,15 @@ struct Added {
 
 #[derive(Subcommand)]
 pub(super) enum Accounts {
-    /// The names and roles.
+    /// List the accounts and their roles.
     List,
-    /// Add an account, or replace the one of this name. The password is asked for, or is the first
-    /// line of standard input.
+    /// Add an account, or replace the account with this name. Prompts for the password, or reads it
+    /// from the first line of standard input.
     Add {
         name: String,
         #[arg(long, value_parser = ["view", "operate", "administer"])]
         role: String,
-        /// May also play and download recordings, which no role includes.
+        /// Allow playing and downloading recordings. No role includes this right.
         #[arg(long)]
         recordings: bool,
         /// Bind the account to this tenant: it then sees and changes only the tenant's users and calls.

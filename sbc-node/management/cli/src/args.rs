@@ -27,23 +27,23 @@ pub(crate) struct Args {
     /// The node's management socket.
     #[arg(long, global = true, env = "SBC_SOCKET", default_value = "/run/sbc/admin.sock", help_heading = GLOBAL)]
     pub(super) socket: PathBuf,
-    /// A remote node instead: https://HOST:PORT.
+    /// Connect to a remote node instead of the socket: https://HOST:PORT.
     #[arg(long, global = true, requires_all = ["ca", "cert", "key"], help_heading = GLOBAL)]
     pub(super) endpoint: Option<String>,
-    /// Authority that signed the node's certificate (PEM).
+    /// The CA that signed the node's certificate (PEM).
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) ca: Option<PathBuf>,
-    /// Our certificate (PEM).
+    /// The client certificate (PEM).
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) cert: Option<PathBuf>,
-    /// Our private key (PEM).
+    /// The client's private key (PEM).
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(super) key: Option<PathBuf>,
     /// The name in the node's certificate, if that is not the host of --endpoint.
     #[arg(long, global = true, value_name = "NAME", requires = "endpoint", help_heading = GLOBAL)]
     pub(super) server_name: Option<String>,
-    /// All clusters that this file lists instead: their status, calls and registrations, changes
-    /// of their configuration, provisioning, and `cell`.
+    /// Act on all clusters that this file lists. Supports status, calls, registrations,
+    /// configuration changes, provisioning and `cell`.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint", help_heading = GLOBAL)]
     pub(super) fleet: Option<PathBuf>,
     /// Tables for people, JSON for scripts.
@@ -61,17 +61,17 @@ pub(super) enum Format {
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// The node at a glance.
+    /// Show a summary of the node's state.
     Status,
     /// The alarms of the cluster: active ones, then past ones.
     Alarms {
-        /// Only active ones.
+        /// Show only active alarms.
         #[arg(long)]
         current: bool,
         #[command(flatten)]
         period: Period,
     },
-    /// The audit log of the cluster: changes and refused changes, the latest first.
+    /// Show the cluster's audit log of accepted and rejected changes, newest first.
     Audit {
         /// Only entries whose account, action or subject contains this text.
         #[arg(default_value = "", hide_default_value = true)]
@@ -79,7 +79,7 @@ pub(super) enum Command {
         #[command(flatten)]
         period: Period,
     },
-    /// Calls in progress, and past ones.
+    /// List and control active calls, and search past calls.
     #[command(subcommand)]
     Calls(Calls),
     /// Call detail records.
@@ -90,10 +90,10 @@ pub(super) enum Command {
     /// Trunks: the peers that calls come from and go to.
     #[command(subcommand)]
     Trunks(Trunks),
-    /// Provisioned groups of trunks.
+    /// Provision trunk groups for failover and load balancing.
     #[command(subcommand)]
     Groups(Entries),
-    /// The trunk or group that has each number.
+    /// Assign DIDs and DID ranges to trunks or trunk groups.
     #[command(subcommand)]
     Numbers(Numbers),
     /// Blocked callers.
@@ -114,10 +114,10 @@ pub(super) enum Command {
     /// Registered users and their contacts.
     #[command(subcommand)]
     Registrations(Registrations),
-    /// Requests refused lately that left no CDR, newest first: phones that do not get in, carriers
-    /// whose address no trunk has.
+    /// List recently rejected requests that produced no CDR, newest first. Examples are failed
+    /// registrations and calls from an address that matches no trunk.
     Refusals {
-        /// Only those whose user or source contains this.
+        /// Show only requests whose user or source contains this text.
         #[arg(default_value = "")]
         filter: String,
     },
@@ -127,13 +127,13 @@ pub(super) enum Command {
     /// Accounts of the console, on all nodes.
     #[command(subcommand)]
     Accounts(Accounts),
-    /// The configuration.
+    /// Show, check, change and roll back the configuration.
     #[command(subcommand)]
     Config(Config),
     /// The TLS certificates that the nodes present.
     #[command(subcommand)]
     Certificates(Certificates),
-    /// Logs.
+    /// Show or set the log level.
     #[command(subcommand)]
     Log(Log),
     /// All metrics.
@@ -142,7 +142,7 @@ pub(super) enum Command {
         #[arg(default_value = "")]
         filter: String,
     },
-    /// Live figures.
+    /// Show live statistics.
     Top {
         /// Seconds between two samples.
         #[arg(long, default_value_t = 1.0)]
@@ -157,7 +157,7 @@ pub(super) enum Command {
     /// Drain the node, or let it take calls again.
     #[command(subcommand)]
     Node(Node),
-    /// With --fleet: drain a cell, or let it take calls again.
+    /// With --fleet: drain a site cluster (cell), or let it accept calls again.
     #[command(subcommand)]
     Cell(super::fleet::CellCommand),
     /// Live events of the node.
@@ -173,7 +173,7 @@ pub(super) enum Command {
     },
     /// Place one test call through an SBC.
     Call(Call),
-    /// For pods: addresses of the node, the hook before a stop, the hook of Helm.
+    /// Kubernetes helpers: node address lookup, the preStop hook and the Helm hook.
     #[command(subcommand)]
     Kube(Kube),
     /// Print a completion script.
@@ -196,9 +196,9 @@ pub(super) enum Calls {
     },
     /// One call with both legs and its media.
     Show { id: String },
-    /// Find calls that are over in the history of the cluster, the latest first.
+    /// Search the cluster's history for ended calls, newest first.
     Search(Box<Search>),
-    /// Explain a call that is over, from the history or the CDRs of the cluster.
+    /// Explain what happened to an ended call, using the cluster's history or CDRs.
     Explain {
         /// The call's id, or the Call-ID of one of its legs.
         id: String,
@@ -208,13 +208,14 @@ pub(super) enum Calls {
         /// Also show the messages of both legs, if the history has kept them.
         #[arg(long, conflicts_with = "file")]
         ladder: bool,
-        /// Whole messages, not only their first lines.
+        /// Show complete SIP messages instead of only their first lines.
         #[arg(long, short, requires = "ladder")]
         full: bool,
     },
     /// Save a call as pcap or text, or its recording as WAV files, and print their paths.
     Export(super::export::Export),
-    /// Call the phones of a user, and then another party for it; or let a voice bot call.
+    /// Click-to-call: ring a user's phones, then connect the user to another party. With --bot, a
+    /// voice bot places the call.
     Start {
         /// The user: a name, a number or an address of record. With --bot, the calling number.
         from: String,
@@ -230,12 +231,12 @@ pub(super) enum Calls {
     Hold { id: String },
     /// Resume the media of a held call.
     Resume { id: String },
-    /// Connect one side of a call with another party, once that answers.
+    /// Transfer one side of a call to another party, once that party answers.
     Transfer {
         id: String,
         /// Number, user or URI of the other party.
         to: String,
-        /// The side that goes on to the other party.
+        /// The side to transfer.
         #[arg(long, value_enum, default_value_t = Party::Caller)]
         side: Party,
     },
@@ -243,10 +244,10 @@ pub(super) enum Calls {
     Prompts(super::prompts::Prompts),
     /// Start, pause, resume or stop the recording of a call.
     Record(super::recording::Record),
-    /// The live ladder of a call, or of all calls.
+    /// Show a live SIP ladder of one call, or of all calls.
     Trace {
         id: Option<String>,
-        /// Whole messages, not only their first lines.
+        /// Show complete SIP messages instead of only their first lines.
         #[arg(long, short)]
         full: bool,
     },
@@ -271,15 +272,16 @@ impl Party {
 #[derive(Subcommand)]
 pub(super) enum Trunks {
     List,
-    /// Send probes now.
+    /// Send OPTIONS pings now.
     Probe {
         name: String,
     },
-    /// Allow new calls, on all nodes and over restarts.
+    /// Allow new calls on the trunk. Applies to all nodes and survives restarts.
     Enable {
         name: String,
     },
-    /// No new calls, on all nodes and over restarts; those in progress go on.
+    /// Stop new calls on the trunk; active calls continue. Applies to all nodes and survives
+    /// restarts.
     Disable {
         name: String,
     },
@@ -298,7 +300,8 @@ pub(super) enum Route {
         /// The caller's number; on a trunk of phones, the user.
         #[arg(long, default_value = "")]
         caller: String,
-        /// The caller's tenant; for a bot or another trunk, that of the call which it transfers.
+        /// The caller's tenant. For a transfer by a bot or another trunk, the tenant of the
+        /// transferred call.
         #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
         tenant: String,
         /// The time of the call, in Unix seconds. Default: now.
@@ -327,20 +330,20 @@ pub(super) enum Media {
 
 #[derive(Subcommand)]
 pub(super) enum Config {
-    /// The configuration in force, without its secrets.
+    /// Show the active configuration, with secrets hidden.
     Show,
     /// Check a local file, or the node's own, without applying it.
     Check { file: Option<PathBuf> },
-    /// Show what a reload would change, with the node's own file or with a local one in its place.
-    /// With two numbers, compare these versions of the cluster's configuration. With one, compare
-    /// that version with the one in force.
+    /// Show what a reload would change, using the node's own file or a local file instead. With two
+    /// version numbers, compare those versions of the shared configuration. With one number,
+    /// compare that version with the active version.
     Diff {
         #[arg(value_name = "FILE|VERSION")]
         file: Option<PathBuf>,
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
     },
-    /// Apply the node's file. A file with mistakes changes nothing.
+    /// Reload the node's configuration file. If the file has errors, nothing changes.
     Reload {
         /// Also make the other nodes of the cluster apply their files; fails unless all do.
         #[arg(long)]
@@ -358,21 +361,23 @@ pub(super) enum Log {
 
 #[derive(Subcommand)]
 pub(super) enum Node {
-    /// No new calls; those in progress go on. Floating addresses move to other nodes, with the calls.
+    /// Stop accepting new calls; active calls continue. Virtual IPs (floating addresses) move to
+    /// other nodes, together with their calls.
     Drain {
-        /// Take calls again.
+        /// Accept calls again.
         #[arg(long, conflicts_with = "wait")]
         undo: bool,
         /// Move calls and addresses to the other nodes and wait until nothing is left here.
         #[arg(long)]
         wait: bool,
-        /// Longest time to wait in seconds; after it the exit code is 1.
+        /// Maximum wait in seconds. On timeout the exit code is 1.
         #[arg(long, default_value_t = 50, requires = "wait")]
         timeout: u64,
-        /// Then leave the cluster for good.
+        /// Leave the cluster permanently after the drain.
         #[arg(long, requires = "wait")]
         leave: bool,
-        /// Change nothing. The exit code is 1 if a stop of the node would cost calls or registrations.
+        /// Change nothing. The exit code is 1 if stopping the node would drop calls or
+        /// registrations.
         #[arg(long, conflicts_with_all = ["wait", "undo"])]
         dry_run: bool,
     },

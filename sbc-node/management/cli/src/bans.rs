@@ -18,7 +18,7 @@ const CHUNK: usize = 10_000;
 
 #[derive(Subcommand)]
 pub(super) enum Bans {
-    /// Bans in force, or the one that an address is under.
+    /// List active bans, or show the ban that covers an address.
     List {
         address: Option<String>,
         /// Maximum number of bans; 0 for all.
@@ -40,7 +40,7 @@ pub(super) enum Bans {
     },
     /// Lift every ban.
     Flush,
-    /// Ban all networks of a file, one a line.
+    /// Ban all networks listed in a file, one per line.
     Import {
         file: PathBuf,
         #[arg(long = "for", value_parser = span)]
@@ -55,7 +55,8 @@ pub(super) enum Bans {
 pub(super) fn span(text: &str) -> Result<std::time::Duration, String> {
     let at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(at);
-    let number: u64 = number.parse().map_err(|_| "want a number and s, m, h or d".to_owned())?;
+    let number: u64 =
+        number.parse().map_err(|_| "expected a number followed by s, m, h or d".to_owned())?;
     let seconds = match unit {
         "s" | "" => 1,
         "m" => 60,

@@ -55,7 +55,8 @@ const COLUMNS: [&str; 36] = [
 
 #[derive(Subcommand)]
 pub(super) enum Cdr {
-    /// Print the CDRs of all nodes, once each and unsorted. The exit code is 1 if some may be missing.
+    /// Print the CDRs of all nodes, unsorted and without duplicates. The exit code is 1 if some may
+    /// be missing.
     Export {
         /// Calls that ended from this time on: `90m`, `2h` or `7d` ago, or in UTC `2026-12-21` or
         /// `2026-12-21T10:30`.
@@ -71,10 +72,11 @@ pub(super) enum Cdr {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum CdrFormat {
-    /// One whole CDR a line.
+    /// One complete CDR per line.
     #[value(alias = "jsonl")]
     Json,
-    /// The fields for billing, for a spreadsheet: an apostrophe guards formulas and numbers.
+    /// The billing fields, for a spreadsheet. A leading apostrophe stops values from being read as
+    /// formulas or numbers.
     Csv,
     /// The same fields without apostrophes, for programs. Not safe in a spreadsheet.
     PlainCsv,

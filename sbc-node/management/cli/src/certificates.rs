@@ -18,7 +18,7 @@ const FINGERPRINT_DIGITS: usize = 16;
 pub(super) enum Certificates {
     /// The certificates in use on every node, their next renewals, and failures.
     List,
-    /// Orders a certificate of the configuration now, also during a back-off.
+    /// Order a configured certificate now, even during a back-off.
     Renew {
         /// Its name in the configuration.
         name: String,

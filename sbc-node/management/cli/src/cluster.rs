@@ -19,14 +19,15 @@ use super::{Failure, backup, cloud, cluster_status};
 
 #[derive(Subcommand)]
 pub(super) enum Cluster {
-    /// Leader, quorum, nodes, floating addresses.
+    /// Show the leader, quorum, nodes and virtual IPs (floating addresses).
     Status,
-    /// The nodes alone.
+    /// List only the nodes.
     Members,
-    /// Make the directory of a new cluster's first node, with the cluster's CA. Contacts no node.
+    /// Create the data directory for the first node of a new cluster, including the cluster's CA.
+    /// Contacts no node.
     Init(Place),
-    /// Make the directory of a node that joins, with a token and any member of the cluster. The
-    /// node that is then started on the directory is a member.
+    /// Create the data directory for a joining node, using a join token and any cluster member. A
+    /// node started with this directory is a member.
     Join {
         #[command(flatten)]
         place: Place,
@@ -40,34 +41,35 @@ pub(super) enum Cluster {
         #[arg(required = true)]
         seeds: Vec<String>,
     },
-    /// Make a member whose majority is lost for ever a cluster of one, on its data directory or a
-    /// backup of it, and with the node stopped. Without `--the-others-are-lost` it only says what
-    /// would be kept and lost.
+    /// Turn a stopped node into a one-node cluster after the majority is permanently lost. Works on
+    /// the node's data directory or a copy of it. Without `--the-others-are-lost`, only reports
+    /// what would be kept and lost.
     Recover {
         /// The data directory: `[cluster] data`.
         #[arg(long)]
         data: PathBuf,
-        /// Confirms that no other member will ever run again on the data that it has.
+        /// Confirm that no other member will ever start again with its existing data.
         #[arg(long)]
         the_others_are_lost: bool,
-        /// The fate of the calls in the directory. By default those of a backup are dropped,
-        /// because they were billed after it was made.
+        /// Keep or drop the calls stored in the directory. Calls in a backup are dropped by
+        /// default, because they were billed after the backup was made.
         #[arg(long, value_enum)]
         calls: Option<Calls>,
     },
-    /// Move this node's calls and addresses to the others and leave the cluster for good.
+    /// Move this node's calls and virtual IPs to the other nodes, and leave the cluster
+    /// permanently.
     Leave {
-        /// Longest time to wait in seconds; after it the exit code is 1.
+        /// Maximum wait in seconds. On timeout the exit code is 1.
         #[arg(long, default_value_t = 50)]
         timeout: u64,
     },
-    /// Make a single-use token with which one node may join.
+    /// Create a single-use token that lets one node join.
     Token {
         /// Seconds until it expires.
         #[arg(long, default_value_t = 3_600)]
         ttl: u64,
     },
-    /// Move a node's calls and addresses to the others.
+    /// Move a node's calls and virtual IPs to the other nodes.
     Drain {
         /// The node's id; this node by default.
         #[arg(default_value_t = 0)]
@@ -76,16 +78,16 @@ pub(super) enum Cluster {
         #[arg(long)]
         undo: bool,
     },
-    /// Move an address group and its calls to a node.
+    /// Move a group of virtual IPs and its calls to a node.
     Move {
         /// The group: `[[cluster.address]] group`.
         group: u32,
         /// The node's name or id.
         node: String,
     },
-    /// Let each node try its credentials for the cloud and its routes, and say what is missing. Moves nothing.
+    /// Test each node's cloud credentials and routes, and report what is missing. Moves no address.
     CheckCloud,
-    /// Remove a node that is down, drained or never came.
+    /// Remove a node that is down, is drained or never started.
     Remove { node: u64 },
     /// Transfer the leadership (the command must go to the leader).
     TransferLeader { node: u64 },
@@ -94,18 +96,18 @@ pub(super) enum Cluster {
     /// Save the versions of the configuration, the customers, users and certificates. The file holds
     /// secrets.
     Backup {
-        /// It is replaced if it exists; - is standard output.
+        /// The backup file, replaced if it exists; - is standard output.
         file: PathBuf,
     },
-    /// Fill a new cluster from a backup. After an interruption, run it again.
+    /// Restore a backup into a new cluster. After an interruption, run the command again.
     Restore {
         /// The file of `cluster backup`; - is standard input.
         file: PathBuf,
         /// Make all checks and show what the file holds, but restore nothing.
         #[arg(long)]
         dry_run: bool,
-        /// Restore although the cluster has calls, registrations or a changed configuration. Its
-        /// versions are lost.
+        /// Restore even if the cluster has calls, registrations or a changed configuration. The
+        /// cluster's existing configuration versions are lost.
         #[arg(long)]
         force: bool,
     },
@@ -132,7 +134,7 @@ pub(super) struct Place {
     /// The address on which it will listen for the others: `[cluster] listen`.
     #[arg(long)]
     listen: SocketAddr,
-    /// The address by which the others reach it, if it is another one.
+    /// The address at which the other nodes reach this node, if it differs from --listen.
     #[arg(long)]
     advertise: Option<String>,
 }
@@ -238,7 +240,7 @@ fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
         } else {
             println!("the calls are forgotten without a CDR; --calls keep continues them");
         }
-        println!("given up for ever: {}", found.others.join(", "));
+        println!("permanently removed: {}", found.others.join(", "));
         println!(
             "lost: what the others wrote after {} and this node never got; if they still run, both sides",
             found.last

@@ -9,7 +9,7 @@ use super::{Failure, output};
 
 #[derive(clap::Args)]
 pub(super) struct Erase {
-    /// A whole number in any spelling, best with its country code; an extension; or a user name.
+    /// A complete number in any format (preferably with country code), an extension or a user name.
     number: String,
     /// Only count, and change nothing.
     #[arg(long)]
@@ -68,7 +68,7 @@ fn print(reply: &pb::EraseReply, dry_run: bool) {
     }
     rows.print();
     println!();
-    println!("An erasure does not reach these:");
+    println!("An erasure does not cover the following:");
     for left in &reply.left {
         println!("- {left}");
     }

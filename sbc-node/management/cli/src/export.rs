@@ -31,7 +31,7 @@ pub(super) struct Export {
 enum Format {
     /// The SIP messages, for Wireshark and sngrep.
     Pcap,
-    /// The story of the call, and its SIP messages.
+    /// An explanation of the call, and its SIP messages.
     Text,
     /// The recording, one file for each part.
     Wav,

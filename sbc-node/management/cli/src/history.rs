@@ -33,7 +33,7 @@ pub(super) struct Search {
     /// The called number, or its last digits.
     #[arg(long)]
     called: Option<String>,
-    /// A trunk by which the call came, left, or was tried.
+    /// The inbound trunk, the outbound trunk, or any trunk that was tried.
     #[arg(long)]
     trunk: Option<String>,
     /// A registered user on either side.
@@ -42,13 +42,15 @@ pub(super) struct Search {
     /// The IP address of a peer.
     #[arg(long)]
     address: Option<String>,
-    /// Missed calls met a busy or absent party, or were given up; unanswered ones missed or failed.
+    /// Filter by outcome. Missed means that the called party was busy or absent, or that the caller
+    /// cancelled. Unanswered covers missed and failed calls.
     #[arg(long, value_parser = PossibleValuesParser::new(["answered", "missed", "failed", "redirected", "unanswered"]))]
     outcome: Option<String>,
-    /// The caller's final status; 3 to 6 for a whole class.
+    /// The final SIP status sent to the caller; 3 to 6 match a whole class, such as 5xx.
     #[arg(long)]
     status: Option<u32>,
-    /// A word of the column CAUSE, or of `cause` or `refusal` in CDRs; or `bad-audio`, `missing-audio` or `dropped`.
+    /// A value from the CAUSE column or from the CDR fields `cause` and `refusal`; or `bad-audio`,
+    /// `missing-audio` or `dropped`.
     #[arg(long)]
     cause: Option<String>,
     /// Only calls whose MOS is below this, such as 3.5.
@@ -56,7 +58,7 @@ pub(super) struct Search {
     score_below: Option<f64>,
     #[command(flatten)]
     period: Period,
-    /// Go on where an earlier search has stopped.
+    /// Continue an earlier search from this page.
     #[arg(long)]
     page: Option<String>,
     /// Print all pages as CSV for a spreadsheet. The exit code is 1 if calls may be missing.
@@ -201,7 +203,7 @@ fn gaps(coverage: Option<&pb::Coverage>) -> Vec<String> {
     }
     if coverage.covered_from_ms > 0 {
         let from = seconds(coverage.covered_from_ms);
-        gaps.push(format!("Time ran out: nothing before {from} was searched."));
+        gaps.push(format!("The search timed out: nothing before {from} was searched."));
     }
     gaps
 }
@@ -339,7 +341,7 @@ mod tests {
         let expected = [
             "sbc2 was not searched: it is down",
             "The history is 00:01:01 behind.",
-            "Time ran out: nothing before 2026-12-21 00:00:00 was searched.",
+            "The search timed out: nothing before 2026-12-21 00:00:00 was searched.",
         ];
         assert_eq!(gaps(Some(&coverage)), expected);
     }

@@ -49,21 +49,21 @@ pub(super) enum Kube {
         #[command(flatten)]
         api: Api,
     },
-    /// The hook before a pod stops: drain, wait, and leave the cluster where the ordinal of this
-    /// pod is no longer wanted. Where all pods stop, each stays until the calls of the others are
-    /// over.
+    /// The preStop hook: drain, wait, and leave the cluster if a scale-down removes this pod. If
+    /// all pods are stopping, each pod stays until the calls on the other pods have ended.
     PreStop {
         /// Seconds to wait until other nodes have taken the calls over.
         #[arg(long, default_value_t = 50)]
         timeout: u64,
-        /// Seconds that calls which could not be moved go on after this: `drain-time` of the nodes.
+        /// Seconds that calls which could not be moved may continue afterwards: the nodes'
+        /// `drain-time`.
         #[arg(long, default_value_t = 0)]
         hangup_after: u64,
-        /// The StatefulSet, where the pod may ask for it.
+        /// The StatefulSet, if the pod is allowed to read it.
         #[arg(long)]
         statefulset: Option<String>,
-        /// The pod is a witness. It leaves if the StatefulSet, which is that of the nodes, has no
-        /// annotation `members/witness`.
+        /// The pod is a witness. It leaves the cluster if the nodes' StatefulSet has no annotation
+        /// `members/witness`.
         #[arg(long)]
         witness: bool,
         /// The pod's namespace.
@@ -75,7 +75,7 @@ pub(super) enum Kube {
         #[command(flatten)]
         api: Api,
     },
-    /// The hook of Helm: `config apply`, repeated while the pods are not ready for the change.
+    /// The Helm hook: run `config apply`, and retry until the pods are ready for the change.
     Apply(apply::Hook),
 }
 
@@ -96,7 +96,7 @@ pub(super) struct Api {
     api_host: String,
     #[arg(long, env = "KUBERNETES_SERVICE_PORT", default_value_t = 443)]
     api_port: u16,
-    /// Token and authority of the service account.
+    /// The folder with the service account's token and CA certificate.
     #[arg(long, default_value = "/var/run/secrets/kubernetes.io/serviceaccount")]
     account: PathBuf,
 }

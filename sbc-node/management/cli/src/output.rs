@@ -98,7 +98,7 @@ pub(crate) fn warnings(warnings: &[String]) {
 }
 
 fn print_load(load: &pb::NodeLoad) {
-    println!("  new calls     {:.1} a second", load.calls_per_second);
+    println!("  new calls     {:.1} per second", load.calls_per_second);
     println!("  cpu           {:.2} of {} cores", load.cpu, load.cores);
     println!(
         "  memory        {} of {} MiB",

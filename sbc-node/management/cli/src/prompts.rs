@@ -12,7 +12,7 @@ use super::{Failure, output};
 
 #[derive(Subcommand)]
 pub(super) enum Prompts {
-    /// Play a configured announcement to one side, instead of the other side's audio.
+    /// Play a configured prompt to one side, instead of the other side's audio.
     Play {
         #[command(flatten)]
         call_side: CallSide,
@@ -46,7 +46,7 @@ pub(super) enum Prompts {
         /// Up to 32 of 0-9, *, # and A-D.
         keys: String,
     },
-    /// End the announcement to one side, and the collection of its DTMF.
+    /// Stop the prompt and the DTMF collection on one side.
     Stop {
         #[command(flatten)]
         call_side: CallSide,

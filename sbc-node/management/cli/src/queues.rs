@@ -48,7 +48,7 @@ pub(super) enum Queues {
     Pause { agent: String },
     /// End the pause or the wrap-up of an agent.
     Resume { agent: String },
-    /// The service level of each queue in a past period, or the figures of its agents.
+    /// Report each queue's service level for a past period, or statistics per agent.
     Report {
         #[command(flatten)]
         report: Report,
@@ -56,7 +56,8 @@ pub(super) enum Queues {
         #[arg(long)]
         agents: bool,
     },
-    /// The callers that gave up, were hung up on, or were not reached by their callback.
+    /// List callers who hung up while waiting, were disconnected, or were not reached by their
+    /// callback.
     Abandoned {
         #[command(flatten)]
         report: Report,
@@ -64,9 +65,9 @@ pub(super) enum Queues {
         #[arg(long, default_value_t = 100, conflicts_with = "csv")]
         limit: u32,
     },
-    /// Add or replace a sound of the cluster's configuration.
+    /// Add or replace a prompt or music on hold (`[[sound]]`) in the shared configuration.
     Upload {
-        /// The name by which queues and trunks know the sound.
+        /// The name by which queues and trunks refer to the audio file.
         name: String,
         /// A WAV or MP3 file.
         file: PathBuf,
@@ -115,7 +116,7 @@ async fn upload(channel: Channel, name: String, path: &Path, json: bool) -> Done
     read.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
     let request = pb::UploadSoundRequest { name, data: data.into() };
     show_change(json, &client!(EntriesClient, channel).upload(request).await?, |reply| {
-        println!("version {} is in force", reply.version);
+        println!("version {} is active", reply.version);
         reply.notes.iter().for_each(|note| eprintln!("{note}"));
     })
 }

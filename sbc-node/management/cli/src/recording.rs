@@ -21,7 +21,7 @@ pub(super) struct Record {
 #[derive(Clone, Copy, ValueEnum)]
 enum Action {
     Start,
-    /// Files get silence, and recorders get nothing.
+    /// Write silence to files, and send no audio to recorders.
     Pause,
     Resume,
     Stop,

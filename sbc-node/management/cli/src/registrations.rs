@@ -44,7 +44,7 @@ pub(super) enum Registrations {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Write every user's registrations, one JSON document a line.
+    /// Print every user's registrations, one JSON object per line.
     Export,
     /// Set the MWI of a user: the number of voice messages that its phones show.
     Waiting {

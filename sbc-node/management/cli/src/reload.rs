@@ -30,7 +30,7 @@ fn print(node: &pb::NodeReload) {
     let result = match node.unanswered.as_str() {
         "" if node.applied && node.changes.is_empty() => "reloaded, no changes",
         "" if node.applied => "reloaded",
-        "" => "refused its file, and runs as before",
+        "" => "rejected its file and keeps its previous configuration",
         why => why,
     };
     println!("{}: {result}", node.node);

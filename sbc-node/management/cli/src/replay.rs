@@ -13,7 +13,7 @@ fn lines(report: &pb::ReplayReport) -> Vec<String> {
     let mut head = format!("replay: past calls {calls}, emergency calls {emergencies}");
     let has_played = report.calls > 0 || report.emergency_calls > 0;
     if has_played && report.differences.is_empty() && report.losses.is_empty() {
-        head.push_str("; none would go another way");
+        head.push_str("; none would be routed differently");
     }
     let mut lines = vec![head];
     let counts = report.differences.iter().map(|difference| grouped(difference.calls).len());
@@ -29,7 +29,7 @@ fn lines(report: &pb::ReplayReport) -> Vec<String> {
     }
     if report.consulting > 0 {
         let calls = grouped(report.consulting);
-        lines.push(format!("  played without the answer of a look-up or application: {calls}"));
+        lines.push(format!("  replayed without the answer of a look-up or application: {calls}"));
     }
     lines.extend(report.gaps.iter().map(|gap| format!("  note: {gap}")));
     lines.extend(report.losses.iter().map(|loss| format!("  loss: {loss}")));
@@ -72,7 +72,7 @@ mod tests {
             "        such as 8a: 100 to 112",
             "      2 too",
             "        such as 100 to 112",
-            "  played without the answer of a look-up or application: 7",
+            "  replayed without the answer of a look-up or application: 7",
             "  note: little",
             "  loss: much",
         ];

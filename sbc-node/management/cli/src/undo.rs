@@ -39,7 +39,7 @@ pub(super) fn print(reply: &pb::UndoReply, dry_run: bool) {
         Some(document) => versions::print_change(document, SHARED_DOCUMENT),
         None => {
             reply.restored.iter().for_each(|line| println!("{line}"));
-            println!("{}", if dry_run { "dry run: nothing is written" } else { "taken back" });
+            println!("{}", if dry_run { "dry run: nothing is written" } else { "rolled back" });
         }
     }
     reply.notes.iter().for_each(|note| eprintln!("note: {note}"));

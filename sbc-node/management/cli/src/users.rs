@@ -30,20 +30,21 @@ pub(super) enum Users {
         name: String,
         #[command(flatten)]
         how: How,
-        /// Address of record, `user` or `user@domain`; the name at every domain unless given.
+        /// Address of record, `user` or `user@domain`. Default: the user name at any domain.
         #[arg(long = "address")]
         addresses: Vec<String>,
-        /// Number or other name that rings the first address.
+        /// A DID or other alias that rings the first address.
         #[arg(long = "alias")]
         aliases: Vec<String>,
         /// The number that carriers and PBXs see when the user calls.
         #[arg(long)]
         caller_id: Option<String>,
-        /// The number of line keys that the user's phones share.
+        /// The number of shared line appearances on the user's phones.
         #[arg(long, default_value_t = 0)]
         appearances: u32,
     },
-    /// Show and change the call settings of a user, or change its addresses, aliases, caller ID and line keys.
+    /// Show or change a user's call settings, addresses, aliases, caller ID and shared line
+    /// appearances.
     Set {
         /// Name, number or address of record.
         user: String,
@@ -52,7 +53,7 @@ pub(super) enum Users {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Give a user another password.
+    /// Change a user's password.
     Passwd {
         name: String,
         #[command(flatten)]
@@ -79,8 +80,8 @@ pub(super) enum Users {
     /// an export. Further columns are `addresses`, `aliases` and `realm`. Existing users stay
     /// unchanged, unless `--replace` is given.
     Import(import::Import),
-    /// Print the users of the cluster and of the users file as a table (CSV), with their HA1: keep
-    /// it like passwords.
+    /// Print the users of the cluster and of the users file as CSV. The output contains HA1 hashes:
+    /// protect it like passwords.
     Export {
         #[command(flatten)]
         place: Place,
@@ -90,7 +91,7 @@ pub(super) enum Users {
 /// The names of a user; those that are not given stay.
 #[derive(clap::Args)]
 pub(super) struct Details {
-    /// Replace the addresses of record; `off` for the name at every domain.
+    /// Replace the addresses of record; `off` restores the default, the user name at any domain.
     #[arg(long = "address")]
     addresses: Vec<String>,
     /// Replace the aliases; `off` for none.
@@ -99,7 +100,7 @@ pub(super) struct Details {
     /// The number that carriers and PBXs see; `off` for none.
     #[arg(long)]
     caller_id: Option<String>,
-    /// The number of line keys that the user's phones share; 0 for none.
+    /// The number of shared line appearances on the user's phones; 0 for none.
     #[arg(long)]
     appearances: Option<u32>,
 }
@@ -152,7 +153,7 @@ pub(super) struct Settings {
     /// Do not ring the phones.
     #[arg(long, value_enum)]
     do_not_disturb: Option<Switch>,
-    /// The ring time in seconds; 0: that of the phones' trunk.
+    /// The ring time in seconds; 0 uses the ring time of the phones' trunk.
     #[arg(long, value_name = "SECONDS")]
     ring_time: Option<u32>,
 }
@@ -190,11 +191,12 @@ pub(super) struct Place {
 pub(super) struct How {
     #[command(flatten)]
     place: Place,
-    /// Realm of a file's users; a node knows its own.
+    /// The realm of the users in --file. Not needed with a node.
     #[arg(long, requires = "file")]
     realm: Option<String>,
-    /// The algorithms to make HA1 for: by default those of the other users, and both for the first.
-    /// A further one is offered to all phones, and some (libre 1.1) fail at SHA-256.
+    /// The digest algorithms to store an HA1 for. Default: the same as the existing users, or both
+    /// for the first user. An added algorithm is offered to all phones, and some phones (libre 1.1)
+    /// fail on SHA-256.
     #[arg(long, value_enum, value_delimiter = ',')]
     algorithms: Vec<Hash>,
 }

@@ -25,52 +25,55 @@ const DECK_BYTES_MAX: u64 = 112 << 20;
 
 const ROLLBACK_FORMS: &str = "Forms:
   (no argument)  the last change of any kind, which may be a portal's
-  --change <ID>  one earlier change, where it still holds
-  <VERSION>      the document and the files of that version";
+  --change <ID>  one earlier change, as far as it is still in effect
+  <VERSION>      the shared configuration and the files of that version";
 
 #[derive(Subcommand)]
 pub(super) enum Versions {
-    /// Show what `apply` would change, whether each node can run it, and which past calls would
-    /// go another way.
+    /// Show what `apply` would change, whether each node can run the result, and which past calls
+    /// would be routed differently.
     Plan {
         file: PathBuf,
-        /// Exit with 0 although calls would be lost.
+        /// Exit with 0 even if the change would reject calls or reroute emergency calls.
         #[arg(long)]
         accept_losses: bool,
     },
-    /// Make the shared sections of a file the cluster's next version, on all nodes or on none.
+    /// Apply a file's shared sections as the next version of the shared configuration, on all nodes
+    /// or on none.
     Apply(Apply),
     /// Keep the version that was applied with --confirm-within.
     Confirm {
-        /// Only if this is the version that waits.
+        /// Confirm only if this is the version awaiting confirmation.
         version: Option<u64>,
     },
-    /// The kept versions, newest first.
+    /// List the stored versions, newest first.
     #[command(name = "versions")]
     List,
-    /// Write a version's documents and files into a folder, without their secrets.
+    /// Write a version's configuration and files into a folder, without secrets.
     Export {
         folder: PathBuf,
-        /// Default: the version in force.
+        /// Default: the active version.
         #[arg(long = "of", value_name = "VERSION")]
         version: Option<u64>,
         /// Overwrite files that exist.
         #[arg(long)]
         force: bool,
     },
-    /// The recent changes of every kind that `rollback` can take back, newest first.
+    /// List the recent changes that `rollback` can undo, newest first.
     Changes {
         /// Maximum number of rows; 0 for all.
         #[arg(long, default_value_t = 50)]
         limit: u32,
     },
-    /// Take back the last change: of the document, a trunk, a group, numbers, blocked callers or users.
+    /// Undo the last change to the shared configuration, a trunk, a group, DIDs, blocked callers or
+    /// users.
     #[command(after_help = ROLLBACK_FORMS)]
     Rollback {
-        /// Return to the document of this version instead. All that is provisioned stays as it is.
+        /// Restore the shared configuration of this version instead. Provisioned entries stay
+        /// unchanged.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         version: Option<u64>,
-        /// Take back this one of `config changes` instead.
+        /// Undo this entry of `config changes` instead.
         #[arg(long, value_name = "ID", conflicts_with = "version")]
         change: Option<String>,
         /// The reason, for the list of versions.
@@ -79,7 +82,7 @@ pub(super) enum Versions {
         /// Only show what would change.
         #[arg(long)]
         dry_run: bool,
-        /// Go back further than the last change although emergency calls would go another way.
+        /// Roll back beyond the last change even if emergency calls would be routed differently.
         #[arg(long)]
         accept_losses: bool,
     },
@@ -92,20 +95,22 @@ pub(super) struct Apply {
     /// The reason, for the list of versions.
     #[arg(long, short)]
     pub(super) message: Option<String>,
-    /// Take the change back unless `config confirm` follows within this time: 90s, 5m. With
-    /// --fleet, this command confirms it. Default there: 5m, and --watch and 30s for each cell.
+    /// Roll the change back unless `config confirm` follows within this time: 90s, 5m. With
+    /// --fleet, this command confirms the change itself, and the default is 5m plus, for each cell,
+    /// --watch and 30s.
     #[arg(long, value_parser = bans::span, value_name = "TIME")]
     pub(super) confirm_within: Option<Duration>,
-    /// Apply it although emergency calls would go another way, or past calls would fail.
+    /// Apply even if emergency calls would be routed differently, or calls that succeeded before
+    /// would be rejected.
     #[arg(long)]
     pub(super) accept_losses: bool,
-    /// Only if this version is in force.
+    /// Apply only if this version is active.
     #[arg(long, value_name = "VERSION")]
     pub(super) parent: Option<u64>,
-    /// With --fleet: the time for which alarms are watched after the change of each cell. Default: 10s.
+    /// With --fleet: the time to watch for alarms after changing each cell. Default: 10s.
     #[arg(long, value_parser = span_or_zero, value_name = "TIME")]
     pub(super) watch: Option<Duration>,
-    /// With --fleet: keep the change although an alarm begins.
+    /// With --fleet: keep the change even if a new alarm is raised.
     #[arg(long)]
     pub(super) accept_alarms: bool,
 }
@@ -223,7 +228,9 @@ pub(super) async fn request(
                 paths.push(deck);
             }
             Ok(None) => eprintln!("note: {deck} is too large for a version, and is not sent"),
-            Err(_) => eprintln!("note: {deck} is not beside the document, so its rates stay"),
+            Err(_) => eprintln!(
+                "note: {deck} is not next to the configuration file, so its rates stay unchanged"
+            ),
         }
     }
     let within = options.confirm_within.unwrap_or_default();
@@ -297,7 +304,7 @@ pub(super) fn print_change(change: &pb::ConfigChange, document: &str) {
         println!("{line}");
     }
     if change.changed && change.changes.is_empty() && change.refusal.is_empty() {
-        println!("the text changes, but no key does");
+        println!("the text changes, but no setting does");
     }
     // The node that was asked finds a mistake of the document first, and then it is no node's own.
     let is_shared = |it: &pb::VersionProblem| {
@@ -307,7 +314,7 @@ pub(super) fn print_change(change: &pb::ConfigChange, document: &str) {
     for verdict in &change.nodes {
         match VerdictState::named(&verdict.state) {
             Some(VerdictState::Down) => {
-                println!("{}: down; it applies the version in force on its return", verdict.node);
+                println!("{}: down; it applies the active version when it returns", verdict.node);
             }
             Some(VerdictState::Prepared) if has_mistakes => {}
             Some(_) | None => println!("{}: {}", verdict.node, verdict.state),
@@ -324,13 +331,13 @@ pub(super) fn print_change(change: &pb::ConfigChange, document: &str) {
         return;
     }
     if change.applied {
-        println!("version {} is in force", change.version);
+        println!("version {} is active", change.version);
     } else if !change.changed {
-        println!("no changes: version {} stays in force", change.version);
+        println!("no changes: version {} stays active", change.version);
     }
     if change.confirm_by_ms > 0 {
         let deadline = Utc(change.confirm_by_ms);
-        println!("it is taken back at {deadline} unless `sbcctl config confirm` keeps it");
+        println!("it will be rolled back at {deadline} unless `sbcctl config confirm` keeps it");
     }
 }
 

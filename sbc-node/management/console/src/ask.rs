@@ -316,7 +316,7 @@ impl Ask {
         // No such call, an id of another form, or a node without a cluster or registrar.
         let absent = [Code::NotFound, Code::InvalidArgument, Code::FailedPrecondition];
         if self.tenant().is_some() && status.code() == Code::PermissionDenied {
-            let reason = "does not take this login yet".to_owned();
+            let reason = "does not accept this login yet".to_owned();
             self.note(Gap::Node { name: name.to_owned(), reason });
         } else if !absent.contains(&status.code()) {
             self.note(Gap::Node { name: name.to_owned(), reason: words(&status) });
@@ -406,7 +406,7 @@ fn failure(node: &str, status: &Status) -> String {
 
 pub(crate) fn words(status: &Status) -> String {
     match status.code() {
-        Code::Unimplemented => "does not answer this question yet (an earlier release)".to_owned(),
+        Code::Unimplemented => "does not support this request (an earlier release)".to_owned(),
         _ if is_of_transport(status) => "cannot be reached".to_owned(),
         code if status.message().is_empty() => code.description().to_owned(),
         _ => status.message().trim_end_matches('.').to_owned(),

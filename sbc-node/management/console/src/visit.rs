@@ -118,7 +118,7 @@ const SHARED_PAGES: [&str; 15] = [
     "/edit/queue",
     "/edit/ring-group",
 ];
-const ONE_CELL: &str = "A change here reaches only this cell. `sbcctl --fleet` changes all.";
+const ONE_CELL: &str = "A change here applies only to this site cluster (cell). Use `sbcctl --fleet` to change all cells.";
 
 /// The fleet around a page. It is empty without a fleet, and for a tenant's login.
 #[derive(Default)]
@@ -319,21 +319,21 @@ fn why(reason: &str) -> String {
 fn describe(gap: Gap) -> Inline {
     match gap {
         Gap::Cell { name, reason } => {
-            text(format!("This page is without cell {name}{}.", why(&reason)))
+            text(format!("This page lacks data from cell {name}{}.", why(&reason)))
         }
         Gap::FleetFile { reason } => {
-            text(format!("Cells may be missing, because the fleet's file has a mistake: {reason}"))
+            text(format!("Cells may be missing, because the fleet's file has an error: {reason}"))
         }
         Gap::Node { name, reason } => {
-            text(format!("This page is without node {name}{}.", why(&reason)))
+            text(format!("This page lacks data from node {name}{}.", why(&reason)))
         }
         Gap::NoHistory { reason } => {
-            text(format!("This page is without the history{}.", why(&reason)))
+            text(format!("This page lacks data from the history{}.", why(&reason)))
         }
         Gap::History(problem) => text(words::sentence(&problem)),
         Gap::Behind { ms } => text(format!("The history is {} behind the calls.", words::span(ms))),
         Gap::CoveredFrom { ms } => {
-            text("Time ran out. This page reaches back only to ") + Time::full(ms) + "."
+            text("The query timed out. This page reaches back only to ") + Time::full(ms) + "."
         }
     }
 }

@@ -102,12 +102,12 @@ pub(crate) fn is_added(table: &str, column: &str) -> bool {
 /// The operator's word on added columns.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Switches {
-    /// Lets only rows with this value in a column of your own call, such as subscriber.status=1.
-    /// Repeat it for further values.
+    /// Allows calls only for rows with this value in a custom column, such as subscriber.status=1.
+    /// Repeat the option for more values.
     #[arg(long, value_name = "TABLE.COLUMN=VALUE")]
     pub require: Vec<Requirement>,
-    /// Columns of your own that keep nobody from calling. A row with any other column that the
-    /// import does not know lets nobody in.
+    /// Custom columns that do not affect who may call. A row with any other unknown column grants
+    /// no access.
     #[arg(long, value_name = "TABLE.COLUMN,…", value_delimiter = ',')]
     pub ignore_column: Vec<Column>,
 }

@@ -31,16 +31,16 @@ pub(crate) struct TableOptions {
     /// A file whose first line is the password of the database; `/dev/stdin` reads a pipe.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// PEM file with the authorities of the database's certificate, for an `sslmode` with TLS.
+    /// PEM file with the CAs for the database's certificate, for an `sslmode` with TLS.
     #[arg(long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
     /// Kamailio's `dispatcher.list`, in place of the table `dispatcher`.
     #[arg(long, value_name = "FILE")]
     pub(crate) dispatcher_list: Option<PathBuf>,
-    /// Reads a table of another name, such as `subscriber=sip_users`.
+    /// Reads a table that has a non-standard name, such as `subscriber=sip_users`.
     #[arg(long, value_name = "STANDARD=OWN", value_parser = TableName::parse, requires = "database")]
     pub(crate) table: Vec<TableName>,
-    /// The text before the standard names of the tables, such as `kam_`.
+    /// The prefix of the standard table names, such as `kam_`.
     #[arg(long, value_name = "TEXT", requires = "database")]
     pub(crate) table_prefix: Option<String>,
 }
@@ -58,7 +58,7 @@ pub struct Options {
     /// Tries a set of routes before the users and their aliases, as the script did.
     #[arg(long, value_name = "SET")]
     pub before_users: Vec<String>,
-    /// Knows these callers by their address alone, for a script that ignored the source port.
+    /// Identifies these callers by IP address alone, for a script that ignored the source port.
     #[arg(long, value_name = "CALLERS")]
     pub any_port: Vec<String>,
     #[command(flatten)]
@@ -69,8 +69,8 @@ pub struct Options {
     /// Puts all subscribers into this domain, for a server that ignored domains (`use_domain` = 0).
     #[arg(long, value_parser = domain)]
     pub domain: Option<String>,
-    /// A further host that means the domain, as `alias=` in the script; `HOST=DOMAIN` if there are
-    /// several domains.
+    /// An alias of the domain, like `alias=` in the script; `HOST=DOMAIN` if there are several
+    /// domains.
     #[arg(long, value_name = "HOST[=DOMAIN]", value_parser = DomainAlias::parse)]
     pub domain_alias: Vec<DomainAlias>,
     /// The realm of the old server's challenges [default: the domain of each subscriber]
@@ -85,8 +85,8 @@ pub struct Options {
     /// The program that the database belongs to [default: by its tables]
     #[arg(long)]
     pub server: Option<Server>,
-    /// Sends calls for users who have no phone here to the old server, by UDP, and takes its calls
-    /// for those who have.
+    /// Sends calls for users who are not registered here to the old server over UDP, and accepts
+    /// the old server's calls for users who are.
     #[arg(long, value_name = "ADDR[:PORT]", value_parser = listen)]
     pub old_server: Option<SocketAddr>,
     /// Converts the table `location` into `registrations.json`, for `sbcctl registrations import`.
@@ -102,7 +102,7 @@ pub struct Options {
     /// (user) of `ds_select_dst` did [default: by the columns of the set]
     #[arg(long, value_name = "KEY")]
     pub dispatcher_hash: Option<HashKey>,
-    /// A TOML file with your own sections and keys, which are laid over the result.
+    /// A TOML file with your own sections and settings, which override the generated ones.
     #[arg(long, value_name = "FILE")]
     pub edits: Option<PathBuf>,
     /// A file of the old server's script. The summary names the counterparts of its modules for CPL, OSP,

@@ -90,7 +90,7 @@ impl Reloader {
         // The reply to a reload lists the warnings of the routing check itself.
         let is_routing = |note: &String| change.warnings.iter().any(|it| note.ends_with(it));
         lines.extend(change.notes.into_iter().filter(|note| !is_routing(note)));
-        lines.push(format!("version {} is in force", change.version));
+        lines.push(format!("version {} is active", change.version));
         Ok(lines)
     }
 }

@@ -24,7 +24,7 @@ use crate::versions::queue::ChangeQueue;
 use crate::versions::{EditedSections, Follower};
 use crate::{names, numbers};
 
-const IGNORED_SECTIONS: &str = "the file's shared sections are not in force, because the cluster has \
+const IGNORED_SECTIONS: &str = "the file's shared sections are not active, because the cluster has \
     another version: `sbcctl config apply FILE` would replace it with them";
 
 /// The result of a reload.
@@ -47,7 +47,7 @@ impl ReloadResult {
         if self.applied {
             tracing::info!(changes = self.changes.len(), "configuration reloaded");
         } else {
-            tracing::error!("configuration not reloaded: the old one stays in force");
+            tracing::error!("configuration not reloaded: the old one stays active");
         }
     }
 }
@@ -132,7 +132,7 @@ impl Component for Reloader {
 
     fn alarms(&self) -> Vec<Alarm> {
         let Some(problem) = &*self.refusal.lock() else { return Vec::new() };
-        let problem = format!("the old configuration stays in force: {problem}");
+        let problem = format!("the old configuration stays active: {problem}");
         vec![Alarm::new(AlarmKind::Configuration, "reload-refused", problem)]
     }
 }

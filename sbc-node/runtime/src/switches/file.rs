@@ -33,7 +33,7 @@ impl SwitchFile {
         let trunks = match fs::read(&path).map(|bytes| serde_json::from_slice::<Content>(&bytes)) {
             Ok(Ok(content)) if content.node == node => content.trunks,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the switches of trunks from before the start cannot be read");
+                tracing::warn!(%error, "the saved enabled state of the trunks cannot be read");
                 Positions::new()
             }
             Ok(Ok(_)) | Err(_) => Positions::new(),

@@ -232,7 +232,9 @@ impl Switches {
         loop {
             self.unsaved.notified().await;
             if let Err(why) = self.save_aside().await {
-                tracing::warn!("the node may start with old switches of trunks: {why}");
+                tracing::warn!(
+                    "the node may start with an outdated enabled state of the trunks: {why}"
+                );
             }
         }
     }

@@ -60,7 +60,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     node.spawn("user settings", users.follow_settings(changes));
     node.on_event(move |event| {
         let Event::UserSettings { aor, settings } = event else { return };
-        tracing::info!(user = %aor, "a user has changed its settings by a code or a key");
+        tracing::info!(user = %aor, "a user has changed its settings by a feature code or a phone button");
         settings_changed.notify_one();
         unstored.add(aor, (**settings).clone(), || {
             let sent = changed.try_send(aor.clone());

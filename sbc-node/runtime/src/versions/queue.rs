@@ -64,7 +64,7 @@ pub enum ChangeError {
     Edit(Status),
     #[error("{0}")]
     Off(String),
-    #[error("version {in_force} is in force, and the change names another as its parent")]
+    #[error("version {in_force} is active, but the change is based on another version")]
     Stale { in_force: u64 },
     #[error(
         "version {version} waits for its confirmation: confirm it or roll it back first{cause}"
@@ -80,7 +80,7 @@ pub enum ChangeError {
     #[error("too many changes wait at this node")]
     Busy,
     /// A node cannot load even the version in force, so the change is not at fault.
-    #[error("node {node} cannot load the version in force, so nothing can be provisioned: {cause}")]
+    #[error("node {node} cannot load the active version, so nothing can be provisioned: {cause}")]
     NodeFault { node: String, cause: String },
     #[error(transparent)]
     TooLarge(BundleError),

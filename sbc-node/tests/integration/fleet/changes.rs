@@ -141,7 +141,7 @@ fn an_apply_that_is_killed_at_any_stage_leaves_no_difference_unnamed_and_can_be_
 
     // The cells have numbered their versions apart by now. An interrupted rollback is completed, and
     // takes back no second change.
-    kill_after(&site, &cells, "config rollback", " is in force");
+    kill_after(&site, &cells, "config rollback", " is active");
     assert_eq!(have(&cells, "stage-2"), [true, false]);
     site.expect("status", 0, "west: its configuration differs from that of east in the document");
     site.expect("config rollback", 0, "nothing to do");
@@ -202,8 +202,12 @@ fn a_refusal_an_alarm_or_a_silent_cell_leaves_all_cells_as_they_were() {
     std::fs::write(site.path("other.toml"), document.replace("\"one\"", "\"two\"")).unwrap();
     cells[1].order(&format!("config apply {}", site.path("other.toml").display()));
     assert_eq!(site.differences(), ["west differs document"]);
-    site.expect("config apply first.toml --watch 0", 0, "no changes: version 4 stays in force");
-    site.expect("config rollback", 1, "east: it would not return to the same document as west");
+    site.expect("config apply first.toml --watch 0", 0, "no changes: version 4 stays active");
+    site.expect(
+        "config rollback",
+        1,
+        "east: it would not return to the same configuration as west",
+    );
 
     site.expect("config apply shared.toml --watch 1s --accept-alarms", 0, " stays");
     site.expect(
@@ -284,7 +288,7 @@ fn a_change_that_meets_another_or_loses_a_node_says_what_each_cell_keeps() {
         let text = format!("{}{}", site.routing, trunk(name, ""));
         std::fs::write(site.path("mend.toml"), text).unwrap();
     };
-    let overtaken = "west: somebody else has changed its document since the plan";
+    let overtaken = "west: somebody else has changed its shared configuration since the plan";
 
     // A second command cannot enter a rollout. A colleague's change of a later cell stops it, and stays.
     site.write_document(&trunk("new", ""));
@@ -292,7 +296,7 @@ fn a_change_that_meets_another_or_loses_a_node_says_what_each_cell_keeps() {
     let command = relayed(&site, &cells, APPLY, "east: version", Fault::Hold);
     site.expect("config apply mend.toml --watch 0", 1, "nothing has changed");
     apply_in(&cells[1], "mend.toml");
-    resume(&site, command, 1, &[overtaken, "east: taken back", "no cell keeps the change"]);
+    resume(&site, command, 1, &[overtaken, "east: rolled back", "no cell keeps the change"]);
     assert_eq!([have(&cells, "new"), have(&cells, "first-mend")], [[false; 2], [false, true]]);
 
     // An earlier run has left the document in east.
@@ -300,7 +304,7 @@ fn a_change_that_meets_another_or_loses_a_node_says_what_each_cell_keeps() {
     write_mend("second-mend");
     let command = relayed(&site, &cells, APPLY, "[west]", Fault::Hold);
     apply_in(&cells[1], "mend.toml");
-    resume(&site, command, 1, &[overtaken, "the document stays in east"]);
+    resume(&site, command, 1, &[overtaken, "the new configuration stays active in east"]);
 
     // The deadline has five minutes, and half a minute for each cell.
     let began_ms = sbc_files::time::unix_ms();

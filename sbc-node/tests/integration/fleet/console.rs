@@ -54,7 +54,7 @@ fn one_console_merges_the_cells_within_the_rights_of_each_login_and_names_a_sile
             .replace('\n', "\r\n")
     });
     site.expect("config plan shared.toml", 0, "the fleet's file lacks the front");
-    site.expect("cell drain west", 1, "because these live there: tenant west.example");
+    site.expect("cell drain west", 1, "because that cell hosts: tenant west.example");
     let status = |token| applications::ask(control, token, "GET /v1/calls", "").0;
     assert_eq!(["token-of-east.example", "token-of-west.example"].map(status), [200, 403]);
     let [viewer, operator, tenant] =
@@ -106,15 +106,15 @@ fn one_console_merges_the_cells_within_the_rights_of_each_login_and_names_a_sile
 
     west.proc.signal(Signal::SIGSTOP);
     until("west to be named", PATIENCE, || {
-        page(&viewer, "/calls", &[]).contains("without cell west")
+        page(&viewer, "/calls", &[]).contains("lacks data from cell west")
     });
     page(&viewer, "/", &["Cell west gives no answer.", "in 1 of 2 clusters"]);
-    page(&viewer, "/search", &["without cell west", "4930111"]);
-    page(&viewer, "/alarms", &["without cell west"]);
+    page(&viewer, "/search", &["lacks data from cell west", "4930111"]);
+    page(&viewer, "/alarms", &["lacks data from cell west"]);
     assert!(!page(&tenant, "/users", &["give no answer"]).contains(&admin.to_string()));
     west.proc.signal(Signal::SIGCONT);
     until("west to return", PATIENCE, || page(&viewer, "/", &[]).contains("in 2 of 2 clusters"));
 
     site.edit_fleet(|text| text + "nodes =");
-    page(&viewer, "/", &["file has a mistake", "in 2 of 2 clusters"]);
+    page(&viewer, "/", &["file has an error", "in 2 of 2 clusters"]);
 }

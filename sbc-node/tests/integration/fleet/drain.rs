@@ -72,5 +72,5 @@ fn a_cell_is_added_and_drained_under_load_without_a_failed_call() {
     site.expect("cell drain north", 1, "the cells are east, west");
     site.expect("cell drain west --undo", 0, "west: running");
     call_through(&site, &front, &west).hang_up();
-    site.expect("cell drain east", 1, "because these live there: trunk acme");
+    site.expect("cell drain east", 1, "because that cell hosts: trunk acme");
 }

@@ -105,7 +105,7 @@ fn its_commands_work_at_once_and_an_edit_of_its_file_becomes_a_version() {
 
     edit(&node, "max-calls = 10 ", "max-calls = 11 ");
     assert!(succeeds(&node, "config diff").contains("max-calls"));
-    assert!(succeeds(&node, "config reload").contains("version 2 is in force"));
+    assert!(succeeds(&node, "config reload").contains("version 2 is active"));
     assert!(shows(&node, "max-calls = 11"));
 
     // A file with a key that needs a restart changes nothing.

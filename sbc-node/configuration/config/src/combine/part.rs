@@ -58,7 +58,7 @@ impl Part {
     pub fn about(self) -> &'static str {
         match self {
             Part::Phones => "a registrar with the phones 101 and 102",
-            Part::Tenant => "a further customer with a domain and phones of its own",
+            Part::Tenant => "another customer with its own domain and phones",
             Part::Queue => "the queue 600, with the phones as its agents",
             Part::Bot => "a voice bot with the number 700",
         }
@@ -123,8 +123,7 @@ pub(super) fn with_first_carrier(text: &str, carrier: &str) -> Result<String, St
     if !dids.is_empty() {
         new.first += &new.route("bot-in", &carrier, &one_of(&dids), &site.bot);
     }
-    new.last +=
-        "# The carrier knows no extensions: give each user one of your numbers as its caller-id.\n";
+    new.last += "# The carrier does not accept extensions as caller IDs: give each user one of your DIDs as its caller-id.\n";
     for trunk in &callers {
         new.last += &new.route(&format!("{trunk}-out"), &[trunk], "", &carrier);
     }
@@ -239,7 +238,7 @@ impl<'t> Site<'t> {
             return Err(format!("the domain \"{domain}\" is served already"));
         }
         new.first += &format!(
-            "# The tenant {domain}. Its phones have that as their domain, and the SBC as their outbound proxy.\n"
+            "# The tenant {domain}. Its phones use this domain, and use the SBC as their outbound proxy.\n"
         );
         let users = free_extensions(2, |number| self.emergency.contains(&number));
         for name in &users {
@@ -252,7 +251,7 @@ impl<'t> Site<'t> {
         let (name, phones) = (domain.replace('.', "-"), &self.phones);
         let of_tenant = |keys: &str| format!("tenant = \"{domain}\"\n{keys}");
         new.first += &new.route(&format!("{name}-inside"), phones, &of_tenant(FOR_USERS), phones);
-        new.first += "# Its other short numbers must not reach the PBX or the bot, which belong to another customer.\n";
+        new.first += "# The tenant's other short numbers must not reach the PBX or the bot, which belong to another customer.\n";
         let (short, others) = (format!("{name}-short"), of_tenant(&dialling("[^0+].*")));
         new.first += &match self.outward.is_empty() {
             true => new.entry(&short, phones, &format!("{others}reject = 404\n")),
@@ -278,7 +277,7 @@ impl<'t> Site<'t> {
                           tones = \"425/200,0/3800\"           # or: file = \"music.wav\"\n\n";
         }
         new.first += &format!(
-            "# Its callers wait until an agent is free: `sbcctl queues list` shows them.\n\
+            "# Callers wait until an agent is free: `sbcctl queues list` shows them.\n\
              [[queue]]\nname = \"{QUEUE_NUMBER}\"\ndomain = \"{domain}\"\n\
              aliases = \"{numbers}{QUEUE_NUMBER}\"\nagents = {}\nmusic = \"music\"\n\n",
             quoted(&agents)
@@ -298,9 +297,9 @@ impl<'t> Site<'t> {
         new.first += &format!(
             "# A voice bot. `python3 echo_bot.py` runs one that repeats what it hears.\n\
              [[trunk]]\nname = \"{BOT}\"\n{class}\
-             max-calls = 20                     # a limit protects from surprises on the bill\n\n\
+             max-calls = 20                     # a limit protects against unexpected charges\n\n\
              [trunk.bot]\nurl = \"ws://127.0.0.1:8765/\"       # wss:// for a bot on another machine\n\
-             # The caller IDs that its own calls may present.\n\
+             # The caller IDs that the bot may present.\n\
              numbers = [\"{BOT_NUMBER}\", \"{did}\"]\n\n"
         );
         self.add_emergency(new, BOT);

@@ -44,8 +44,8 @@ pub fn with_platform(
     }
     if entries(&table, "interface").next().is_none() {
         return Err(
-            "a platform needs an interface with TLS, and an exported document has no interfaces: \
-                    add the platform to the node's own file"
+            "a platform needs an interface with TLS, and an exported shared configuration \
+                    has no interfaces: add the platform to the node's own file"
                 .to_owned(),
         );
     }

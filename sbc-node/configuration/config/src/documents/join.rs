@@ -190,7 +190,7 @@ fn entries<'d, 'a>(
 /// The provisioned entries whose name the operator's document has too.
 fn taken_names(document: &DeTable<'_>, provisioned: &DeTable<'_>) -> Vec<Unfit> {
     let taken: HashSet<&str> = entries(document).map(|(_, _, name)| name).collect();
-    let message = "the operator's document has this name too, and a name belongs to one of them";
+    let message = "the operator's shared configuration already uses this name";
     let twice = entries(provisioned).filter(|(_, _, name)| taken.contains(name));
     twice.map(|(_, entry, _)| (entry.span(), message.to_owned())).collect()
 }

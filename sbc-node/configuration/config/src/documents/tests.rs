@@ -310,7 +310,7 @@ fn provisioned_values_are_data() {
     let with_key = shared().replace("max-calls = 10", "headers.set.X-Api-Key = \"${POD_IP}\"");
     assert!(faults(joined(&with_key, acme))[0].ends_with("could send to any peer"));
     let taken = faults(joined(&shared(), &acme.replace("acme", "carrier")));
-    assert!(taken.len() == 1 && taken[0].contains("has this name too"), "{taken:?}");
+    assert!(taken.len() == 1 && taken[0].contains("already uses this name"), "{taken:?}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) struct Bounds {
 impl Bounds {
     pub(super) fn of(cx: &mut Context<'_>, class: &raw::Trunk, raw: &RawBounds) -> Bounds {
         for key in raw.keys.iter().flatten().filter(|key| !is_settable(key.get_ref())) {
-            cx.problem(key.span(), format!("\"{key}\" is not a key that a portal can set"));
+            cx.problem(key.span(), format!("\"{key}\" is not a setting that a portal can change"));
         }
         let keys: BTreeSet<String> = match &raw.keys {
             Some(keys) => texts(keys).into_iter().collect(),
@@ -40,7 +40,8 @@ impl Bounds {
         let limits = limits.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key);
         for key in raw.values.keys().map(String::as_str).chain(limits) {
             if !keys.contains(key) {
-                let message = format!("portal has a bound for {key}, which is not among its keys");
+                let message =
+                    format!("portal has a limit for {key}, which is not listed in its `keys`");
                 cx.problem(class.name.span(), message);
             }
         }

@@ -60,9 +60,9 @@ fn check_warns_of_a_class_without_bounds_and_refuses_bounds_that_mean_nothing() 
     assert!(warnings(OPEN)[0].message.contains("class \"customers\" has no [class.portal]"));
     assert_eq!(warnings(&format!("{OPEN}{BOUNDS}")), []);
     for (keys, fault) in [
-        ("keys = 'max-cals'", "not a key"),
-        ("keys = 'rates'", "not a key"),
-        ("max-calls = 5", "not among its keys"),
+        ("keys = 'max-cals'", "not a setting"),
+        ("keys = 'rates'", "not a setting"),
+        ("max-calls = 5", "not listed in its `keys`"),
         ("networks = 'anywhere'", "not a network"),
         ("numbers = ''", "not the beginning"),
     ] {

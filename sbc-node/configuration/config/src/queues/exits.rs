@@ -40,12 +40,18 @@ pub(super) fn add(
     let Some(leave) = &text.leave else { return };
     let key = key_of(cx, &leave.key);
     if queue.callback.as_ref().is_some_and(|callback| callback.key == key) {
-        cx.problem(leave.key.span(), format!("the key {key} is that of the callback already"));
+        cx.problem(
+            leave.key.span(),
+            format!("the DTMF digit {key} is already used for the callback"),
+        );
     }
     let to = leave.to.as_ref().map(|to| targets.chosen(cx, to, name));
     match to.or_else(|| queue.fallback.clone()) {
         Some(to) => queue.leave = Some(LeaveKey { key, to }),
-        None => cx.problem(leave.key.span(), "the key leads nowhere: set leave.to or fallback"),
+        None => cx.problem(
+            leave.key.span(),
+            "the DTMF digit has no destination: set leave.to or fallback",
+        ),
     }
 }
 
@@ -69,7 +75,7 @@ pub(super) fn key_of(cx: &mut Context<'_>, text: &Spanned<String>) -> char {
     match text.get_ref().parse() {
         Ok(key @ ('0'..='9' | '*' | '#')) => key,
         Ok(_) | Err(_) => {
-            cx.problem(text.span(), "a key is one of 0 to 9, * and #");
+            cx.problem(text.span(), "a DTMF digit is one of 0 to 9, * and #");
             '?'
         }
     }

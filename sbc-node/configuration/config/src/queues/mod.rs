@@ -141,7 +141,7 @@ fn domain_of(
 ) -> String {
     let Some(domain) = domain else {
         if policy.tenants && policy.domains.len() > 1 {
-            cx.problem(name.span(), "with several tenants, the entry needs the key domain");
+            cx.problem(name.span(), "with several tenants, the entry needs the setting domain");
         }
         return policy.domains.first().map(ToString::to_string).unwrap_or_default();
     };

@@ -66,7 +66,7 @@ impl<'a> Targets<'a> {
         if self.registrar.policy.upstream_of(domain).is_some() {
             cx.problem(
                 name.span(),
-                format!("\"{domain}\" has a core registrar, which serves its numbers"),
+                format!("\"{domain}\" has an upstream registrar, which serves its numbers"),
             );
         }
         self.refuse_emergency(cx, name);
@@ -121,7 +121,7 @@ impl<'a> Targets<'a> {
     ) -> Address {
         let to = self.party(cx, text, of);
         if to == *of {
-            cx.problem(text.span(), "the key leads back into the same queue");
+            cx.problem(text.span(), "the DTMF digit leads back into the same queue");
         }
         self.chosen.push((to.clone(), text.span()));
         to
@@ -218,7 +218,7 @@ impl<'a> Targets<'a> {
             cx.problem(span.clone(), message);
         }
         for (_, span) in self.chosen.iter().filter(|(to, _)| plan.is_slot(to)) {
-            cx.problem(span.clone(), "a key cannot lead to a park slot");
+            cx.problem(span.clone(), "a DTMF digit cannot lead to a park slot");
         }
         for (owner, span) in &self.fallbacks {
             let path = self.path_from(plan, owner);

@@ -36,7 +36,7 @@ pub(super) fn acceptance(
         if let Some(span) = key.or(text.accept_time.as_ref().map(Spanned::span)) {
             cx.dependent(
                 span,
-                "accept-key and accept-time need an accept-sound, which asks for the key",
+                "accept-key and accept-time need an accept-sound, which asks for the DTMF digit",
             );
         }
         return None;

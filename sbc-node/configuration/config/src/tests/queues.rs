@@ -98,7 +98,7 @@ fn mistakes_are_named() {
         (park("709-701"), "a range rises"),
         (queue("600", "label = \"\""), "a label has 1 to 32"),
         (queue("600", "accept-key = \"1\""), "need an accept-sound"),
-        (queue("600", "accept-sound = \"music\"\naccept-key = \"12\""), "a key is one of"),
+        (queue("600", "accept-sound = \"music\"\naccept-key = \"12\""), "a DTMF digit is one of"),
         (queue("600", "accept-sound = \"music\"\naccept-time = \"2m\""), "accept-time is 1s to 1m"),
     ] {
         let problems = problems_in(&format!("{OFFICE}{entries}"));
@@ -129,7 +129,7 @@ fn the_ways_out_of_a_queue_are_read_and_checked() {
         ("holidays = '2027-02-02..2027-02-01'", "the earlier comes first"),
         ("holidays = '2027-02-02..03-01'", "both ends have a year"),
         ("time-zone = 'Europe/Nowhere'", "time-zone"),
-        ("leave.key = '0'", "leads nowhere"),
+        ("leave.key = '0'", "has no destination"),
         ("leave = { key = '00', to = '10' }", "one of 0 to 9"),
         ("leave = { key = '0', to = '600' }", "the same queue"),
         (

@@ -230,7 +230,9 @@ impl Attempts<'_> {
             return Ok(());
         }
         let first = problems.first().map_or("", |first| &first.message);
-        let cause = format!(", because this change does not fit the document before it: {first}");
+        let cause = format!(
+            ", because this change does not fit the previous shared configuration: {first}"
+        );
         Err(ChangeError::Unconfirmed { version, cause })
     }
 
@@ -361,7 +363,7 @@ impl Attempts<'_> {
             Err(status) if self.options.accept_losses => Some(super::replay::failed(&status)),
             Err(status) => {
                 return Err(ChangeError::Unavailable(format!(
-                    "no calls could be replayed: {}; --accept-losses goes on",
+                    "no calls could be replayed: {}; --accept-losses continues",
                     status.message()
                 )));
             }
@@ -386,7 +388,7 @@ impl Attempts<'_> {
 /// The reason why a change with these losses is refused.
 fn refusal_for(losses: &[String]) -> String {
     if losses == [UNFINISHED] {
-        format!("{UNFINISHED}: repeat the command (--accept-losses goes on without the replay)")
+        format!("{UNFINISHED}: repeat the command (--accept-losses continues without the replay)")
     } else {
         format!("{LOSSES_REFUSAL}{}", losses.join("; "))
     }

@@ -201,7 +201,9 @@ pub(crate) fn provisioned(bundle: &Bundle) -> Result<Provisioned, Status> {
 
 /// The message about a name that the operator's document has.
 pub(super) fn owned_by_operator(name: &str) -> String {
-    format!("{name:?} belongs to the operator's document: `sbcctl config apply` changes it")
+    format!(
+        "{name:?} belongs to the operator's shared configuration: `sbcctl config apply` changes it"
+    )
 }
 
 /// Makes all edits in a bundle, or none. `portal` is given if they are a portal's.

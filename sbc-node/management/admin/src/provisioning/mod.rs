@@ -134,7 +134,10 @@ async fn change(
         && origin == Origin::Portal
         && context.running.load().config.portal.is_bounded()
     {
-        return Err(Status::permission_denied("only an operator can accept losses").into());
+        return Err(Status::permission_denied(
+            "only an operator can accept a change that rejects or reroutes calls",
+        )
+        .into());
     }
     let message = match request.message.is_empty() {
         true => access::edits(&json!(request.edits)),

@@ -153,7 +153,7 @@ pub(crate) async fn apply(
 
 /// The problems of a document that its edit has found, as the source of a [`Status`].
 #[derive(Debug, thiserror::Error)]
-#[error("the document has problems")]
+#[error("the configuration has problems")]
 struct DocumentProblems(Vec<Problem>);
 
 /// `Plan` and `Apply`, with the errors that the HTTP API tells apart.
@@ -233,7 +233,7 @@ fn without_excess(mut split: Split, sent: Sent) -> (Split, Sent, Vec<String>) {
 fn put_document(bundle: &mut Bundle, split: &Split, sent: &Sent) -> Result<(), Status> {
     bundle.document =
         documents::with_secrets(&split.shared, &bundle.document).map_err(|problems| {
-            let mut status = Status::invalid_argument("the document has problems");
+            let mut status = Status::invalid_argument("the configuration has problems");
             status.set_source(Arc::new(DocumentProblems(problems)));
             status
         })?;
@@ -310,7 +310,7 @@ fn nothing_to_confirm(versions: &KeptVersions) -> Status {
     Status::failed_precondition(match (versions.unconfirmed(), taken_back) {
         (Some(waiting), _) => format!("version {} is the one that waits", waiting.version),
         (None, Some(late)) => {
-            format!("version {late} was not confirmed in time, and is taken back")
+            format!("version {late} was not confirmed in time, and is rolled back")
         }
         (None, None) => "no version waits for a confirmation".to_owned(),
     })
@@ -367,8 +367,8 @@ fn provisioned_since(versions: &KeptVersions, number: u64) -> Result<Option<Stri
     let differing = earlier.differing(&present).into_iter();
     let names = some_of(differing.map(|(kind, name)| format!("{kind} {name}"))).join(", ");
     Ok(Some(format!(
-        "provisioned since version {number}, and not taken back: {names}. `sbcctl config rollback` \
-         without a version takes back the last change of any kind"
+        "provisioned since version {number}, and not rolled back: {names}. `sbcctl config \
+         rollback` without a version undoes the last change of any kind"
     )))
 }
 
@@ -495,7 +495,7 @@ async fn prepare(
     let pb::PrepareVersionRequest { parent, document, provisioned, files, .. } = request;
     let versions = versions_from(&context, parent).await?;
     if versions.number() > parent && !request.dry_run {
-        return Err(Status::aborted("another version is in force"));
+        return Err(Status::aborted("another version is active"));
     }
     context.follower.catch_up().await;
     let mut files: BTreeMap<_, _> = files.into_iter().map(|file| (file.path, file.data)).collect();

@@ -83,7 +83,7 @@ pub(super) async fn undo(
         for done in candidates.iter().take(index + 1).filter(|_| !request.dry_run && !is_refused) {
             let forgotten = cluster.journal.forget(done).await;
             forgotten
-                .map_err(|error| Status::unavailable(format!("it is taken back, but {error}")))?;
+                .map_err(|error| Status::unavailable(format!("it is rolled back, but {error}")))?;
         }
         return Ok(reply);
     }
@@ -194,15 +194,15 @@ async fn take_back(
     let stay = some_of(superseded.iter().map(name_of)).join(", ");
     let Some(first) = steps.first().cloned() else {
         return Err(Status::failed_precondition(format!(
-            "change {} ({}) cannot be taken back, because {stay} has changed since. `sbcctl config \
-             changes` lists the others",
+            "change {} ({}) cannot be rolled back, because {stay} has changed since. `sbcctl \
+             config changes` lists the others",
             change.id, change.message
         )));
     };
     let mut reply =
         pb::UndoReply { restored: some_of(steps.iter().map(restored)), ..Default::default() };
     if !superseded.is_empty() {
-        reply.notes.push(format!("changed since, and not taken back: {stay}"));
+        reply.notes.push(format!("changed since, and not rolled back: {stay}"));
     }
     let how = ChangeOptions {
         authorship: authorship(&change, &request.message),

@@ -81,7 +81,7 @@ impl Conditions {
     pub(super) fn parent_of(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
         let Conditions { parent, only_if, only_new } = Conditions::of(headers)?;
         if only_if.iter().any(|tag| tag != "*") || (only_new && parent.is_some()) {
-            let cause = "If-Match does not name the version in force";
+            let cause = "If-Match does not name the active version";
             return Err(Fault::new(StatusCode::PRECONDITION_FAILED, cause));
         }
         Ok(if only_new { Some(0) } else { parent })

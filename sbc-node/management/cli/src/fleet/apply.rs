@@ -142,7 +142,9 @@ async fn check_as_planned(step: &Step) -> Done {
     if now.documents.is_empty() || step.digests.documents.iter().take(known).any(is_known) {
         return Ok(());
     }
-    Err(Failure::Refused("somebody else has changed its document since the plan".to_owned()))
+    Err(Failure::Refused(
+        "somebody else has changed its shared configuration since the plan".to_owned(),
+    ))
 }
 
 async fn change_all(rollout: &mut Rollout, order: &Order, pace: &Pace, mut watch: Watch) -> Done {
@@ -162,7 +164,7 @@ async fn change_all(rollout: &mut Rollout, order: &Order, pace: &Pace, mut watch
     for step in &rollout.steps {
         let digests = step.link.ask(ANSWER_WITHIN, ask::digests).await;
         if is_replaced(step, &digests.map_err(|failure| step.failure(failure))?) {
-            let reason = "its time has run out, or somebody else has changed it";
+            let reason = "its confirmation deadline has passed, or somebody else has changed it";
             return Err(step.failure(Failure::Refused(reason.to_owned())));
         }
     }
@@ -208,7 +210,7 @@ async fn confirm_all(rollout: &mut Rollout) -> Done {
 async fn confirm(channel: Channel, step: &Step) -> Result<u64, Failure> {
     let now = ask::digests(channel.clone()).await?;
     let Some(version) = compare::in_force(&now).filter(|_| !is_replaced(step, &now)) else {
-        return Err(Failure::Refused("it has gone back before its confirmation".to_owned()));
+        return Err(Failure::Refused("it was rolled back before it was confirmed".to_owned()));
     };
     if now.documents.first().is_some_and(|document| document.last_version < replied(step)) {
         return Err(Failure::Unavailable("the node's log is behind".to_owned()));
@@ -230,7 +232,7 @@ async fn take_back_all(rollout: &mut Rollout, cause: Failure) -> Done {
         }
         match take_back(step, "the change of the fleet has failed").await {
             Ok(()) => {
-                let line = format!("{}: taken back", step.cell);
+                let line = format!("{}: rolled back", step.cell);
                 rollout.say(&line);
             }
             Err(failure) => failures.push(step.failure(failure)),
@@ -248,12 +250,14 @@ async fn take_back_all(rollout: &mut Rollout, cause: Failure) -> Done {
     let mut consequence = match keeping.as_str() {
         "" => "no cell keeps the change".to_owned(),
         cells => {
-            format!("the document stays in {cells}: repeat the command, or run `config rollback`")
+            format!(
+                "the new configuration stays active in {cells}: repeat the command, or run `config rollback`"
+            )
         }
     };
     let open = with([State::Unconfirmed, State::Unknown]).join(", ");
     if !open.is_empty() {
-        consequence += &format!("; these go back by themselves if they have it: {open}");
+        consequence += &format!("; these cells roll back automatically if they applied it: {open}");
     }
     together(failures, &consequence)
 }

@@ -114,7 +114,8 @@ pub(super) fn differences(cells: &[Digests]) -> Vec<Difference> {
     for CellReply { cell, reply } in cells {
         let Some(version) = waiting(reply) else { continue };
         let (number, deadline) = (version.version, Utc(version.confirm_by_ms));
-        let text = format!("version {number} is not confirmed, and goes back at {deadline}");
+        let text =
+            format!("version {number} is not confirmed, and will be rolled back at {deadline}");
         let (kind, part) = (Kind::Unconfirmed, Some(Part::Document));
         found.push(Difference { cell: cell.clone(), kind, part, text });
     }

@@ -31,16 +31,16 @@ const SAY_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Subcommand)]
 pub(crate) enum CellCommand {
-    /// No new calls for a cell; returns when its last call has ended.
+    /// Stop sending new calls to a site cluster (cell), and wait until its last call has ended.
     Drain {
         name: String,
-        /// Take calls again.
+        /// Accept calls again.
         #[arg(long, conflicts_with_all = ["timeout", "accept_losses"])]
         undo: bool,
-        /// Longest time to wait: 90s, 2h. After it the exit code is 1, and the drain goes on.
+        /// Maximum wait: 90s, 2h. On timeout the exit code is 1, and the drain continues.
         #[arg(long, value_parser = bans::span, value_name = "TIME")]
         timeout: Option<Duration>,
-        /// Drain it although no other cell takes calls, or tenants or trunks live in it.
+        /// Drain even if no other cell accepts calls, or if this cell hosts tenants or trunks.
         #[arg(long)]
         accept_losses: bool,
     },
@@ -146,7 +146,7 @@ async fn check_residents(asked: &[Cell], name: &str) -> Done {
     let mut residents = replies.iter().map(|it| Document::read(&it.reply).residents(name));
     let Some(residents) = residents.find(|residents| !residents.is_empty()) else { return Ok(()) };
     Err(Failure::Refused(format!(
-        "a stop of {name} would lose calls (--accept-losses permits that), because these live there: {}",
+        "a stop of {name} would lose calls (--accept-losses permits that), because that cell hosts: {}",
         residents.join(", ")
     )))
 }
@@ -176,7 +176,9 @@ async fn switch_nodes(
     let gaps = ask::each_node(cell, switch).await.gaps;
     gaps.report()?;
     if !gaps.silent.is_empty() {
-        return Err(Failure::Unavailable("a node has not got the order: repeat it".to_owned()));
+        return Err(Failure::Unavailable(
+            "a node did not receive the command: repeat it".to_owned(),
+        ));
     }
     if !undo {
         eprintln!(

@@ -75,8 +75,9 @@ pub(super) async fn run(file: &Path, command: Command, json: bool) -> Done {
 }
 
 async fn config(cells: Vec<Cell>, command: Versions, json: bool) -> Done {
-    let of_one_cell =
-        |option| Failure::Refused(format!("{option} holds for one cluster: leave out --fleet"));
+    let of_one_cell = |option| {
+        Failure::Refused(format!("{option} applies to a single cluster: leave out --fleet"))
+    };
     match command {
         Versions::List => compare::versions(&cells, json).await,
         Versions::Plan { file, accept_losses } => {

@@ -64,7 +64,8 @@ impl Order {
                 Ok(Reply::Document(Box::new(reply?.into_inner())))
             }
             Order::Return { digest, message, accept_losses } => {
-                let lack = || Failure::Refused("no kept version has that document".to_owned());
+                let lack =
+                    || Failure::Refused("no stored version has that configuration".to_owned());
                 let document =
                     cell.documents.iter().find(|it| it.digest == *digest).ok_or_else(lack)?;
                 let request = pb::RollbackRequest {

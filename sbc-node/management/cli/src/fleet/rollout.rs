@@ -224,10 +224,13 @@ impl Rollout {
                 let until = match change.confirm_by_ms {
                     0 => String::new(),
                     deadline => {
-                        format!(", and goes back at {} unless it is confirmed", Utc(deadline))
+                        format!(
+                            ", and will be rolled back at {} unless it is confirmed",
+                            Utc(deadline)
+                        )
                     }
                 };
-                println!("{}: version {} is in force{until}", step.cell, change.version);
+                println!("{}: version {} is active{until}", step.cell, change.version);
             }
             _ => step.print(order, false),
         }

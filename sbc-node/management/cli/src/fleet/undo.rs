@@ -99,7 +99,7 @@ fn same_document(
     match of_document(&step.digests, journal) {
         Some((change, own)) if own == before => Ok(Some(change.clone())),
         Some(_) | None => Err(Failure::Refused(format!(
-            "it would not return to the same document as {}: name a version",
+            "it would not return to the same configuration as {}: name a version",
             lead.cell
         ))),
     }

@@ -29,10 +29,11 @@ pub(crate) struct Hook {
     /// The reason, for the list of versions.
     #[arg(long, short)]
     message: Option<String>,
-    /// Apply it although emergency calls would go another way, or past calls would fail.
+    /// Apply even if emergency calls would be routed differently, or calls that succeeded before
+    /// would be rejected.
     #[arg(long)]
     accept_losses: bool,
-    /// Seconds after which it gives up. The default ends before Helm does.
+    /// Timeout in seconds. The default is shorter than Helm's timeout.
     #[arg(long, default_value_t = 280)]
     timeout: u64,
     /// The StatefulSet of the nodes.
@@ -41,7 +42,7 @@ pub(crate) struct Hook {
     /// Its namespace.
     #[arg(long)]
     namespace: String,
-    /// Give up once the StatefulSet has another annotation `checksum/values`.
+    /// Give up when the StatefulSet's annotation `checksum/values` differs from this value.
     #[arg(long, env = "SBC_VALUES_CHECKSUM")]
     checksum: Option<String>,
     #[command(flatten)]

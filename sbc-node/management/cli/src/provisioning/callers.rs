@@ -13,7 +13,8 @@ use crate::run::{Done, show};
 
 #[derive(Subcommand)]
 pub(crate) enum Callers {
-    /// Refuse the calls of these numbers, in any spelling. Longer numbers are not blocked.
+    /// Reject calls from these numbers, written in any format. Only exact matches are blocked, not
+    /// longer numbers.
     Block {
         #[arg(required = true, value_name = "NUMBER")]
         numbers: Vec<String>,
@@ -23,7 +24,7 @@ pub(crate) enum Callers {
         #[command(flatten)]
         run: DryRun,
     },
-    /// Take the calls of these numbers again.
+    /// Accept calls from these numbers again.
     Unblock {
         #[arg(required = true, value_name = "NUMBER")]
         numbers: Vec<String>,
@@ -36,7 +37,7 @@ pub(crate) enum Callers {
     Import {
         /// A CSV file, or - for standard input.
         file: PathBuf,
-        /// Also unblock all callers that the table lacks.
+        /// Also unblock all callers that are not in the file.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]

@@ -18,11 +18,11 @@ const LISTS: [&str; 3] = ["peers", "sources", "trunks"];
 
 #[derive(Subcommand)]
 pub(crate) enum Entries {
-    /// The keys of those that are provisioned, or of one, without passwords.
+    /// Show the settings of all provisioned entries, or of one entry, without passwords.
     Show { name: Option<String> },
-    /// Add one to the cluster, or change some of its keys.
+    /// Add an entry to the cluster, or change some of its settings.
     Set(Set),
-    /// Remove a provisioned one from the cluster.
+    /// Remove a provisioned entry from the cluster.
     Remove {
         name: String,
         #[command(flatten)]
@@ -33,16 +33,17 @@ pub(crate) enum Entries {
 #[derive(Args)]
 pub(crate) struct Set {
     name: String,
-    /// Keys of the configuration file: max-calls=10, codecs.allow=PCMA, peers=192.0.2.1,192.0.2.2.
+    /// Settings, named as in the configuration file: max-calls=10, codecs.allow=PCMA,
+    /// peers=192.0.2.1,192.0.2.2.
     #[arg(value_name = "KEY=VALUE", value_parser = assignment)]
     keys: Vec<(String, Value)>,
-    /// Read keys from a TOML or JSON file first; - is standard input. Use it for passwords.
+    /// Read settings from a TOML or JSON file first; - is standard input. Use this for passwords.
     #[arg(long)]
     file: Option<PathBuf>,
-    /// Remove this key.
+    /// Remove this setting.
     #[arg(long, value_name = "KEY", conflicts_with = "replace")]
     unset: Vec<String>,
-    /// Remove all keys that are not given.
+    /// Remove all settings that are not given.
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -54,7 +55,7 @@ pub(crate) struct Options {
     /// The text for `config versions`.
     #[arg(long, short)]
     message: Option<String>,
-    /// Make the change although emergency calls would go another way.
+    /// Make the change even if emergency calls would be routed differently.
     #[arg(long)]
     accept_losses: bool,
     #[command(flatten)]

@@ -13,19 +13,19 @@ use crate::run::{Done, show};
 
 #[derive(Subcommand)]
 pub(crate) enum Numbers {
-    /// Numbers and blocks, in order.
+    /// List DIDs and DID ranges, sorted.
     List {
         #[command(flatten)]
         listing: Listing,
-        /// Only those of this trunk or group.
+        /// Only the DIDs assigned to this trunk or group.
         #[arg(long, value_name = "NAME")]
         to: Option<String>,
     },
-    /// Give numbers, or blocks such as '+4930555*', to a trunk or group.
+    /// Assign DIDs, or DID ranges such as '+4930555*', to a trunk or group.
     Set {
         #[arg(required = true, value_name = "NUMBER")]
         numbers: Vec<String>,
-        /// The trunk or group that gets their calls.
+        /// The trunk or group that receives the calls.
         #[arg(long, value_name = "NAME")]
         to: String,
         /// The number to call when that trunk or group fails.
@@ -34,29 +34,29 @@ pub(crate) enum Numbers {
         #[command(flatten)]
         run: DryRun,
     },
-    /// Remove numbers or blocks.
+    /// Remove DIDs or DID ranges.
     Remove {
         #[arg(required = true, value_name = "NUMBER")]
         numbers: Vec<String>,
         #[command(flatten)]
         run: DryRun,
     },
-    /// Set all numbers of a table with the columns number, to and fallback.
+    /// Import DIDs from a CSV file with the columns number, to and fallback.
     Import {
         /// A CSV file, or - for standard input.
         file: PathBuf,
-        /// The trunk or group of the rows that name none.
+        /// The trunk or group for rows that do not name one.
         #[arg(long, value_name = "NAME")]
         to: Option<String>,
-        /// Also remove all numbers that the table lacks.
+        /// Also remove all DIDs that are not in the file.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
         run: DryRun,
     },
-    /// Print all numbers as a table that `import` reads.
+    /// Print all DIDs as CSV that `import` reads.
     Export {
-        /// Only those of this trunk or group.
+        /// Only the DIDs assigned to this trunk or group.
         #[arg(long, value_name = "NAME")]
         to: Option<String>,
     },

@@ -118,7 +118,7 @@ fn unmarked(cell: &str) -> Option<&str> {
 /// Refuses a number with a gap that parts two numbers. Returns whether one may do so.
 fn check_gaps(cell: &str, text: &str, is_international: bool) -> Result<bool, String> {
     let range = || {
-        let fix = "write a line for each number or block, such as +49305551*, and one number without the gap";
+        let fix = "write a line for each number or DID range, such as +49305551*, and one number without the gap";
         format!("\"{cell}\" seems to be a range: {fix}")
     };
     let is_digit = |c: char| c.is_ascii_digit();

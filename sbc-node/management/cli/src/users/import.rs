@@ -18,7 +18,7 @@ use crate::run::{Done, show};
 pub(crate) struct Import {
     /// The table; `-` for standard input.
     table: PathBuf,
-    /// Replace existing users by their rows, in all columns: for an export that was edited.
+    /// Overwrite all columns of existing users. Use this to import an edited export.
     #[arg(long)]
     replace: bool,
     /// Only check, and say what would change.

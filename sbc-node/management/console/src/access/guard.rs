@@ -84,7 +84,7 @@ pub(crate) async fn guard(
     };
     attempt.account = Some(visit.ask.person.account.clone());
     let Ok(_permit) = gate.pages.try_acquire() else {
-        let what = format!("This node is making {PAGES_MAX} pages at once, which is its limit.");
+        let what = format!("This node is already serving its limit of {PAGES_MAX} pages at once.");
         attempt.refused(&what);
         let note = Note::new(Tone::Warn, what).advice("Try again, or use another node.");
         return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
@@ -254,7 +254,7 @@ fn check_form(
     let (_, fields) = form.as_ref().map_err(|fault| (*fault).to_owned())?;
     match fields.get("token").is_some_and(|token| secret::same(token, &visit.token)) {
         true => Ok(()),
-        false => Err("The form belongs to another session. Load its page again.".to_owned()),
+        false => Err("The form belongs to another session. Reload the page.".to_owned()),
     }
 }
 

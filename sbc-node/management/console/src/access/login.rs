@@ -94,7 +94,7 @@ pub(crate) async fn show(
     State(gate): State<Arc<Gate>>,
     Query(arrival): Query<Arrival>,
 ) -> Response {
-    let ended = Note::new(Tone::Info, "Your session has ended. Sign in to go on.");
+    let ended = Note::new(Tone::Info, "Your session has ended. Sign in to continue.");
     let note = (!arrival.ended.is_empty()).then_some(ended);
     page(&gate, StatusCode::OK, note, &arrival.next, "").await
 }

@@ -28,7 +28,7 @@ pub enum Error {
         "The provider signs with {0}. The console accepts RS, PS and ES algorithms, and EdDSA."
     )]
     Algorithm(String),
-    #[error("The signature of the token fits none of the provider's keys.")]
+    #[error("The signature of the token matches none of the provider's keys.")]
     Signature,
     #[error("The provider calls itself {found}, but `issuer` is {expected}.")]
     Issuer { found: String, expected: String },

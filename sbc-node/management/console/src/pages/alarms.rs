@@ -136,7 +136,7 @@ pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
 }
 
 fn table(alarms: &[Row<'_, pb::AlarmEntry>], empty: &'static str) -> Table {
-    let titles = ["Severity", "Alarm", "Node", "Began", "Ended", "For"];
+    let titles = ["Severity", "Alarm", "Node", "Began", "Ended", "Duration"];
     let mut table = Table::new(&titles, empty).wide(1).numbers(5..6).narrow(&[1], &[0, 2, 3, 5]);
     let time = |ms| if ms == 0 { Inline::default() } else { Time::short(ms).into() };
     for (_, alarm) in alarms {

@@ -125,7 +125,7 @@ pub(super) fn dialled(typed: &str) -> String {
 }
 
 pub(super) fn live_table(visit: &Visit, calls: &[LiveCall<'_>]) -> Table {
-    let titles = ["Began", "Caller", "Called", "Trunks", "State", "Node", "For", ""];
+    let titles = ["Began", "Caller", "Called", "Trunks", "State", "Node", "Duration", ""];
     let mut table = Table::new(&titles, "No such call is in progress.")
         .numbers(6..8)
         .narrow(&[1, 2, 4], &[0, 3, 6, 7]);
@@ -183,7 +183,7 @@ pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inli
 }
 
 pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
-    let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "MOS"];
+    let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talk time", "MOS"];
     let mut table = Table::new(&titles, empty).wide(5).numbers(6..8).narrow(&[1, 2, 4], &[0, 5]);
     for call in calls {
         let is_answered = Disposition::named(&call.outcome) == Some(Disposition::Answered);

@@ -108,7 +108,7 @@ pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Respo
     let verdict = match &reply {
         Err(why) => Note::new(Tone::Bad, why.as_str()),
         Ok(reply) if !reply.ok => {
-            Note::new(Tone::Bad, format!("{subject} has mistakes. A reload would refuse it."))
+            Note::new(Tone::Bad, format!("{subject} has errors. A reload would reject it."))
         }
         Ok(reply) => {
             let changes = words::several(reply.changes.len() as u64, "change");
@@ -121,7 +121,7 @@ pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Respo
         }
     };
     let reply = reply.unwrap_or_default();
-    let mut problems = Table::new(&["Line", "Mistake"], "").wide(1);
+    let mut problems = Table::new(&["Line", "Error"], "").wide(1);
     for problem in &reply.problems {
         let line = if problem.line == 0 { String::new() } else { problem.line.to_string() };
         problems.row([text(line), prose(&problem.message)]);
@@ -177,7 +177,7 @@ pub(crate) async fn reload(visit: Visitor, Form(reload): Form<Reload>) -> Respon
 fn reloaded(node: &str, cluster: bool, reply: &pb::ReloadConfigReply) -> Result<String, String> {
     let refused = |node: &str, problems: &[pb::ConfigProblem]| {
         let first = problems.first().map_or("", |problem| problem.message.trim_end_matches('.'));
-        format!("Node {node} has refused its file, and runs as before: {first}.")
+        format!("Node {node} rejected its file and keeps its previous configuration: {first}.")
     };
     if !reply.applied {
         return Err(refused(node, &reply.problems));
@@ -193,7 +193,7 @@ fn reloaded(node: &str, cluster: bool, reply: &pb::ReloadConfigReply) -> Result<
     for other in reply.nodes.iter().filter(|other| other.node != node) {
         let name = &other.node;
         if other.applied {
-            done.push(format!("So has node {name}."));
+            done.push(format!("Node {name} has reloaded too."));
         } else if other.unanswered.is_empty() {
             failures.push(refused(name, &other.problems));
         } else {

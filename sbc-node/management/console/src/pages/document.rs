@@ -70,7 +70,7 @@ impl Page {
             frame: visit.frame("/configuration", "Edit the configuration").still(),
             draft,
             note,
-            problems: Table::new(&["Line", "Node", "Mistake"], "").wide(2),
+            problems: Table::new(&["Line", "Node", "Error"], "").wide(2),
             plan: None,
         }
     }
@@ -145,7 +145,7 @@ async fn send(
 }
 
 fn conflict(visit: &Visit, draft: Draft, stored: &pb::ExportVersionReply) -> Response {
-    let what = "Nothing was changed: somebody else has changed the document since you opened it.";
+    let what = "Nothing was changed: somebody else has changed the shared configuration since you opened it.";
     let differences =
         address::with_query(&versions::address_of(stored.version), &[("from", &draft.base)]);
     let advice = text("Open ")
@@ -196,7 +196,7 @@ fn with_plan(visit: &Visit, draft: Draft, plan: Plan) -> Response {
 fn applied(change: pb::ConfigChange) -> Response {
     let result = match change.shortfall() {
         Some(shortfall) => Err(words::sentence(&shortfall)),
-        None => Ok(format!("Version {} is in force.", change.version)),
+        None => Ok(format!("Version {} is active.", change.version)),
     };
     back_to(versions::PATH, result)
 }

@@ -78,6 +78,6 @@ impl Listing {
     pub(super) fn unpaged(&self, ask: &Ask) -> Note {
         let what = format!("Node {} runs an earlier release.", self.node(ask));
         Note::new(Tone::Warn, what)
-            .advice("It gives only its first page, and may ignore the filter.")
+            .advice("It returns only its first page, and may ignore the filter.")
     }
 }

@@ -94,7 +94,7 @@ impl Members<'_> {
     }
 
     pub(super) fn table(&self) -> Table {
-        let titles = ["Node", "State", "Role", "Floating addresses", "Calls", "Up for", "Release"];
+        let titles = ["Node", "State", "Role", "Virtual IPs", "Calls", "Up for", "Release"];
         let mut table =
             Table::new(&titles, "").wide(3).numbers(4..7).narrow(&[0, 1, 2], &[3, 4, 5]);
         for name in &self.names {
@@ -129,7 +129,7 @@ impl Members<'_> {
 
     /// Each node with its fullest disk and its fullest range of media ports.
     pub(super) fn load_table(&self) -> Table {
-        let titles = ["Node", "Calls a second", "CPU", "Memory", "Disk", "Media ports"];
+        let titles = ["Node", "Calls per second", "CPU", "Memory", "Disk", "Media ports"];
         let mut table = Table::new(&titles, "").numbers(1..6);
         for name in &self.names {
             let mut cells = vec![text(*name)];
@@ -267,7 +267,7 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
             (consequences(&visit.ask, &name).await, button("Drain", "drain", &question))
         }
         word @ ("draining" | "drained") => {
-            let note = Note::new(Tone::Warn, format!("The node is {word}: it refuses new calls."));
+            let note = Note::new(Tone::Warn, format!("The node is {word}: it rejects new calls."));
             (vec![note], button("End the drain", "undo", ""))
         }
         word => {
@@ -303,13 +303,13 @@ fn facts(members: &Members<'_>, name: &str) -> Facts {
     if let Some(member) = members.member(name) {
         facts.add("In the cluster", text(format!("{} at ", member.role)) + code(&member.address));
     }
-    facts.add("Floating addresses", join(members.addresses(name).into_iter().map(code), ", "));
+    facts.add("Virtual IPs", join(members.addresses(name).into_iter().map(code), ", "));
     let Some(status) = members.status(name) else { return facts };
     facts.add("Release", status.version.as_str());
     facts.add("Up for", words::span(status.uptime_ms));
     facts.add("Calls", words::count(status.calls));
     if let Some(load) = &status.load {
-        facts.add("Calls a second", measure(Some(load.calls_per_second), 1, ""));
+        facts.add("Calls per second", measure(Some(load.calls_per_second), 1, ""));
     }
     facts.add("Media sessions", words::count(status.media_sessions));
     facts.add("Connections", words::count(status.connections));
@@ -385,12 +385,12 @@ async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
     ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false, will_stop: false })))
         .await?;
     if !members.has_heir(name) {
-        return Ok(format!("Node {name} refuses new calls. Its calls stay until they end."));
+        return Ok(format!("Node {name} rejects new calls. Active calls continue until they end."));
     }
     let itself = pb::ClusterDrainRequest { node: 0, undo: false };
     match ask.change(name, rpc!(ClusterClient.drain(itself))).await {
         Ok(_) => Ok(format!("Node {name} hands its calls and addresses to the others.")),
-        Err(why) => Err(format!("Node {name} refuses new calls, but its calls cannot move. {why}")),
+        Err(why) => Err(format!("Node {name} rejects new calls, but its calls cannot move. {why}")),
     }
 }
 

@@ -199,7 +199,7 @@ fn troubles(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Vec<Note>
 /// A row for each cell and front of the fleet's file.
 fn cells(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Table {
     let titles =
-        ["Cell", "State", "Nodes up", "Calls", "Calls a second", "Failed", "Alarms", "CPU"];
+        ["Cell", "State", "Nodes up", "Calls", "Calls per second", "Failed", "Alarms", "CPU"];
     let mut table = Table::new(&titles, "").numbers(2..8).narrow(&[0, 1], &[2, 3, 6]);
     // A front has a trunk for each cell, and a drain disables it.
     let fronts = surveys.iter().filter(|survey| !survey.ask.has_calls());
@@ -321,16 +321,18 @@ fn all_clear(visit: &Visit, surveys: &[Survey<'_>]) -> Note {
         let nodes = old.join(", ");
         return unsure.advice(format!("The release on {nodes} raises no alarm when calls fail."));
     }
-    Note::new(Tone::Good, "Nothing needs a hand.")
-        .advice("All nodes are up, and none has an alarm.")
+    Note::new(Tone::Good, "All systems normal.").advice("All nodes are up, and no alarm is active.")
 }
 
 fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
     let mut notes = Vec::new();
     if let Some(cluster) = &members.cluster {
         if !cluster.quorum {
-            let advice = "Calls are not protected. Start the missing nodes, or mend the network.";
-            notes.push(Note::new(Tone::Bad, "This node reaches no majority.").advice(advice));
+            let advice = "Calls are not protected. Start the missing nodes, or repair the network.";
+            notes.push(
+                Note::new(Tone::Bad, "This node cannot reach a majority of the cluster.")
+                    .advice(advice),
+            );
         }
         for orphan in cluster.addresses.iter().filter(|address| address.holder == 0) {
             let what = format!("No node holds the address {}.", orphan.address);
@@ -391,7 +393,7 @@ fn figures(
         figure(
             "Calls now",
             words::count(calls),
-            format!("{} new calls a second", measure(rate, 1, "")),
+            format!("{} new calls per second", measure(rate, 1, "")),
             "/calls",
         ),
         figure(

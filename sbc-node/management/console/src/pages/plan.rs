@@ -55,7 +55,7 @@ impl Plan {
 
     /// The label of the button that confirms the plan.
     pub(crate) fn button(&self) -> &'static str {
-        if self.has_losses { "Apply and accept the losses" } else { "Apply" }
+        if self.has_losses { "Apply despite the effect on calls" } else { "Apply" }
     }
 }
 
@@ -68,7 +68,7 @@ fn summary(replay: &pb::ReplayReport) -> String {
     let emergency = words::several(replay.emergency_calls.into(), "emergency call");
     let mut sentences = vec![format!("Replayed {past} of the last day and {emergency}.")];
     if replay.differences.is_empty() && replay.calls + replay.emergency_calls > 0 {
-        sentences.push("All keep their outcome.".to_owned());
+        sentences.push("None would be handled differently.".to_owned());
     }
     sentences.extend(replay.gaps.iter().map(|gap| words::sentence(gap)));
     sentences.join(" ")

@@ -115,7 +115,7 @@ fn queues(period: &Period, all: &[pb::QueueFigures]) -> Table {
         "Abandoned",
         "Called back",
         "Closed",
-        "Other ends",
+        "Other outcomes",
         "Mean wait",
         "Longest wait",
     ];

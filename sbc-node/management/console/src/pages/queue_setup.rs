@@ -44,15 +44,15 @@ pub(crate) async fn show(visit: Visitor) -> Response {
     let of = |section: &'static str| all.iter().filter(move |entry| entry.section == section);
     let queues = Table::new(&["Queue", "Agents", "Fallback"], "There is no queue.");
     let groups = Table::new(&["Group", "Members", "Fallback"], "There is no ring group.");
-    let mut sounds = Table::new(&["Sound", "File or tones", ""], "There is no sound.");
+    let mut sounds = Table::new(&["Prompt", "File or tones", ""], "There are no prompts.");
     for sound in of("sound") {
-        let question = format!("Remove the sound {}?", sound.name);
+        let question = format!("Remove the prompt {}?", sound.name);
         let remove = visit.button("/change/sound", "Remove", &[("name", &sound.name)], &question);
         let source = summary(sound, "file") + &summary(sound, "tones");
         sounds.row([text(&sound.name), text(source), remove]);
     }
     let page = Page {
-        frame: visit.frame("/queues", "Queues, ring groups and sounds").still(),
+        frame: visit.frame("/queues", "Queues, ring groups and prompts").still(),
         add_queue: visit.link_to_add::<Queue>(),
         queues: fill::<Queue>(&visit, queues, of("queue"), "agents"),
         add_group: visit.link_to_add::<RingGroup>(),
@@ -81,7 +81,7 @@ fn fill<'a, S: Subject>(
 
 pub(crate) async fn upload(visit: Visitor, Extension(upload): Extension<Upload>) -> Response {
     let name = upload.fields.get("name").map_or("", |name| name.trim()).to_owned();
-    let done = format!("The sound {name} is saved.");
+    let done = format!("The prompt {name} is saved.");
     let request = pb::UploadSoundRequest { name, data: upload.file };
     back(&done, visit.ask.patiently(rpc!(EntriesClient.upload(request)), 2 * SAVE_WITHIN).await)
 }
@@ -96,7 +96,7 @@ pub(crate) async fn remove_sound(
     visit: Visitor,
     Form(Removal { name }): Form<Removal>,
 ) -> Response {
-    let done = format!("The sound {name} is removed.");
+    let done = format!("The prompt {name} is removed.");
     let (section, action) = ("sound".to_owned(), "remove".to_owned());
     let request = pb::ChangeEntryRequest { section, name, action, ..Default::default() };
     back(&done, visit.ask.patiently(rpc!(EntriesClient.change(request)), SAVE_WITHIN).await)

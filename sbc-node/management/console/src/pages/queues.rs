@@ -103,7 +103,7 @@ fn queues(all: &[pb::QueueInfo]) -> Table {
 
 fn callers(queues: &[pb::QueueInfo]) -> Table {
     let titles = ["Caller", "Queue", "Rings at", "Position", "Priority", "Waited"];
-    let table = Table::new(&titles, "Nobody waits.").numbers(3..6);
+    let table = Table::new(&titles, "No callers are waiting.").numbers(3..6);
     let mut table = table.narrow(&[0, 5], &[1, 2]);
     for queue in queues {
         for (position, caller) in (1..).zip(&queue.callers) {
@@ -113,7 +113,7 @@ fn callers(queues: &[pb::QueueInfo]) -> Table {
                 ("leaving", _) => text(&caller.caller).detail("is being put through"),
                 ("callback", 0) => text(&caller.caller).detail("callback"),
                 ("callback", tries) => {
-                    text(&caller.caller).detail(format!("callback, {tries} in vain"))
+                    text(&caller.caller).detail(format!("callback, {tries} unanswered"))
                 }
                 (_, _) => text(&caller.caller),
             };

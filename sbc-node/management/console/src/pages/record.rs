@@ -88,7 +88,7 @@ pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
     if let Some(wait_ms) = record.wait_ms() {
         facts.add("Waited", words::span(wait_ms));
     } else if record.is_answered() {
-        facts.add("Talked", words::span(record.duration_ms));
+        facts.add("Talk time", words::span(record.duration_ms));
     }
     facts.add("Node", record.node.as_str());
     facts.add("Id", code(&record.call));
@@ -131,8 +131,8 @@ pub(super) fn ladder(record: &ShownCall, events: &[pb::TraceEvent]) -> Ladder {
         for &side in record.senders() {
             let sent = stream.sent_by(side);
             let label = match (sent.packets, sent.lost) {
-                (0, _) if sent.has_arrived() => format!("{codec}: came, but was dropped"),
-                (0, _) => format!("{codec}: nothing came"),
+                (0, _) if sent.has_arrived() => format!("{codec}: received, but dropped"),
+                (0, _) => format!("{codec}: nothing received"),
                 (packets, 0) => format!("{codec}, {}", words::several(packets, "packet")),
                 (packets, lost) => format!("{codec}, {} lost", loss(packets, lost)),
             };

@@ -151,7 +151,7 @@ fn verdict(reply: &pb::ExplainRouteReply) -> Note {
         );
     }
     let Some(first) = reply.targets.first() else {
-        return Note::new(Tone::Bad, format!("Refused with {} {}.", reply.status, reply.reason));
+        return Note::new(Tone::Bad, format!("Rejected with {} {}.", reply.status, reply.reason));
     };
     // An earlier release does not name the route.
     let subject = format!("Route {}", reply.route);

@@ -35,7 +35,7 @@ const REFUSALS_SHOWN: usize = 20;
 /// Telephone numbers have at most 15 digits (E.164); the id of a call has 16.
 const NUMBER_BYTES_MAX: usize = 15;
 const SAMPLED: &str = "At times there were more calls than `history.rate`. All failed calls were \
-                       kept, but only a share of the others.";
+                       kept, but only a sample of the other calls.";
 
 #[derive(Template)]
 #[template(path = "search.html")]
@@ -203,7 +203,7 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
     let mut older = String::new();
     let mut table = calls::past_table(&[], "").unknown();
     if let Some(past) = past {
-        table = past.table("No call in the history fits.");
+        table = past.table("No call in the history matches.");
         let past = past.page;
         if !past.next_page.is_empty() {
             older = filters.address("/search", &past.next_page);

@@ -167,7 +167,7 @@ fn table<'a>(
         "NER",
         "ACD",
         "MOS",
-        "Delay",
+        "PDD",
         "Last error",
     ];
     let mut table = Table::new(&titles, "There is no such trunk.")

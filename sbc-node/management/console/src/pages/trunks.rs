@@ -232,7 +232,7 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
     let disabled = trunk.disabled_on().len();
     let mut buttons = Inline::default();
     if trunk.views.iter().any(|(_, trunk)| trunk.has_probes != Some(false)) {
-        buttons = button("Probe now", "probe", "");
+        buttons = button("Send OPTIONS ping", "probe", "");
     }
     if disabled > 0 {
         buttons = buttons + button("Enable", "enable", "");
@@ -274,13 +274,13 @@ fn facts(trunk: &Trunk<'_>, numbers: Inline) -> Facts {
     let mut facts = Facts::default();
     facts.add("State", trunk.state());
     facts.add("Calls now", trunk.calls());
-    facts.add("Calls a second", trunk.calls_per_second());
+    facts.add("Calls per second", trunk.calls_per_second());
     facts.add("Usual ASR", trunk.usual_asr());
     if let Some((_, status)) = trunk.views.first() {
         if status.max_calls_per_second > 0.0 {
-            facts.add("New calls", format!("at most {} a second", status.max_calls_per_second));
+            facts.add("New calls", format!("at most {} per second", status.max_calls_per_second));
         }
-        facts.add("Class", status.class.as_str());
+        facts.add("Trunk template (class)", status.class.as_str());
         facts.add("Kind", status.kind.as_str());
         if status.kind.is_empty() {
             facts.add("Interface", status.interface.as_str());
@@ -337,7 +337,7 @@ fn registrations(trunk: &Trunk<'_>) -> Table {
         // One node registers for the cluster.
         for own in status.registrations.iter().filter(|own| own.state != "standby") {
             let problem = match own.failure {
-                status @ 1.. if own.problem.is_empty() => format!("refused with {status}"),
+                status @ 1.. if own.problem.is_empty() => format!("rejected with {status}"),
                 _ => own.problem.clone(),
             };
             let registrar = code(&own.registrar);
@@ -348,8 +348,7 @@ fn registrations(trunk: &Trunk<'_>) -> Table {
 }
 
 fn ratios(past: &pb::TrunkSums) -> Table {
-    let titles =
-        ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "ACD", "MOS", "Over limit"];
+    let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "PDD", "ACD", "MOS", "Over limit"];
     let mut table = Table::new(&titles, "").numbers(1..9).narrow(&[0, 1, 2], &[3, 4, 6, 7, 8]);
     for (direction, own) in [("From the trunk", past.inbound), ("To the trunk", past.outbound)] {
         let own = own.unwrap_or_default();

@@ -53,7 +53,7 @@ pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Resp
 
 fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
     let titles =
-        ["User", "Addresses", "Aliases", "Caller ID", "Call settings", "Digests", "Kept in", ""];
+        ["User", "Addresses", "Aliases", "Caller ID", "Call settings", "Digests", "Stored in", ""];
     let mut table =
         Table::new(&titles, "There is no such user.").wide(1).narrow(&[0, 4, 7], &[1, 2]);
     for user in users {

@@ -64,8 +64,8 @@ fn waiting(visit: &Visit, versions: &[pb::ConfigVersion]) -> Option<Note> {
     let number = own.version.to_string();
     let left = words::span(own.confirm_by_ms.saturating_sub(unix_ms()));
     let what = link(PATH, format!("Version {number}"))
-        + format!(" is taken back in {left}, unless it is confirmed.");
-    let mut advice = text(format!("Made by {}; the time ends at ", own.author))
+        + format!(" will be rolled back in {left}, unless it is confirmed.");
+    let mut advice = text(format!("Made by {}; the deadline is ", own.author))
         + Time::short(own.confirm_by_ms)
         + ". ";
     if visit.may(Role::Administer) {
@@ -108,7 +108,7 @@ pub(crate) async fn list(visit: Visitor) -> Response {
 fn notes(visit: &Visit, reply: &pb::ListVersionsReply) -> Vec<Note> {
     let mut notes: Vec<Note> = waiting(visit, &reply.versions).into_iter().collect();
     if reply.versions.first().is_some_and(|latest| latest.version != reply.running) {
-        let what = format!("Node {} does not run the version in force.", visit.ask.here());
+        let what = format!("Node {} does not run the active version.", visit.ask.here());
         let advice = match reply.running {
             0 => prose("It runs its own file, until `[node]` has `configuration = \"cluster\"`."),
             _ => text("If this lasts, its ") + link("/alarms", "alarm") + " has the reason.",
@@ -140,7 +140,7 @@ fn table(visit: &Visit, versions: &[pb::ConfigVersion]) -> Table {
 fn state(version: &pb::ConfigVersion, is_in_force: bool) -> Inline {
     match (version.confirm_by_ms, is_in_force) {
         (1.., _) => badge(Tone::Warn, "unconfirmed"),
-        (0, true) => badge(Tone::Good, "in force"),
+        (0, true) => badge(Tone::Good, "active"),
         (0, false) => Inline::default(),
     }
 }
@@ -237,13 +237,13 @@ async fn version_page(visit: &Visit, version: &str, from: u64) -> Result<Version
 
 fn comparisons(version: u64, from: u64, in_force: u64) -> Choices {
     let mut choices = vec![Choice {
-        label: "Since the version before".to_owned(),
+        label: "From the previous version".to_owned(),
         address: address_of(version),
         is_current: from == 0,
     }];
     if version != in_force {
         choices.push(Choice {
-            label: "From the version in force".to_owned(),
+            label: "From the active version".to_owned(),
             address: address::with_query(&address_of(version), &[("from", &in_force.to_string())]),
             is_current: from == in_force,
         });
@@ -253,8 +253,8 @@ fn comparisons(version: u64, from: u64, in_force: u64) -> Choices {
 
 fn rollback_button(visit: &Visit, version: u64, in_force: u64) -> Inline {
     let question = format!(
-        "Return all nodes to the document and files of version {version}? Provisioned trunks, \
-         numbers and users stay as they are."
+        "Return all nodes to the shared configuration and files of version {version}? Provisioned \
+         trunks, numbers and users stay as they are."
     );
     let (version, parent) = (version.to_string(), in_force.to_string());
     let fields = [("action", "rollback"), ("version", &version), ("parent", &parent)];
@@ -308,9 +308,9 @@ fn losses_page(visit: &Visit, change: &Change, refusal: &str) -> Response {
         ("parent", &change.parent),
         ("losses", "accepted"),
     ];
-    let button = visit.button(CHANGE, "Roll back and accept the losses", &fields, "");
+    let button = visit.button(CHANGE, "Roll back despite the effect on calls", &fields, "");
     let note = Note::new(Tone::Bad, format!("Nothing has been changed yet. {losses}"));
-    visit.problem(StatusCode::OK, "Calls would be lost", note.advice(button))
+    visit.problem(StatusCode::OK, "The rollback would reject or reroute calls", note.advice(button))
 }
 
 async fn roll_back(
@@ -353,10 +353,11 @@ fn rolled_back(version: u64, reply: &pb::ConfigChange) -> Result<String, String>
     match reply.shortfall() {
         Some(shortfall) => Err(words::sentence(&shortfall)),
         None if !reply.changed => {
-            Ok(format!("The document of version {version} is in force already."))
+            Ok(format!("The configuration of version {version} is already active."))
         }
-        None => {
-            Ok(format!("Version {} is in force, with the document of {version}.", reply.version))
-        }
+        None => Ok(format!(
+            "Version {} is active, with the configuration of version {version}.",
+            reply.version
+        )),
     }
 }

@@ -165,7 +165,7 @@ async fn a_reload_of_all_nodes_names_those_that_have_not_reloaded() {
     let page = browser.submit("/change/configuration", &[("node", "n1"), ("scope", "all")]).await;
     page.says(
         200,
-        "Node n2 has refused its file, and runs as before: no trunk x. Node n3 is down.",
+        "Node n2 rejected its file and keeps its previous configuration: no trunk x. Node n3 is down.",
     );
     page.says(200, "Node n1 has reloaded its file");
 }

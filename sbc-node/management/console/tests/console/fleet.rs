@@ -29,7 +29,7 @@ async fn a_node_that_does_not_check_roles_gets_no_request_of_a_person() {
     let (_site, west, mut browser) = with_west(None).await;
     west.checks_roles.store(false, Ordering::Relaxed);
     let reason = "has a release that does not check roles";
-    browser.get("/calls").await.says(200, &format!("without cell west, which {reason}"));
+    browser.get("/calls").await.says(200, &format!("lacks data from cell west, which {reason}"));
     browser.get("/cells/west/calls").await.says(503, reason);
     assert_eq!(west.requests("Calls/List"), [""; 0]);
     let token = browser.token().await;
@@ -42,7 +42,7 @@ async fn a_node_that_does_not_check_roles_gets_no_request_of_a_person() {
 async fn a_cell_that_stops_answering_within_a_page_is_not_asked_again() {
     let (_site, west, mut browser) = with_west(None).await;
     west.hang("Trunks/List");
-    browser.get("/").await.says(200, "west: This page is without node n1");
+    browser.get("/").await.says(200, "west: This page lacks data from node n1");
     // The marks of the charts would have asked a second time.
     assert_eq!(west.requests("History/Alarms").len(), 1);
 }
@@ -78,7 +78,10 @@ async fn a_form_says_that_it_changes_one_cell() {
     let (_site, _west, mut browser) = with_west(None).await;
     assert_eq!(browser.sign_in("administer", PASSWORD).await.status, 303);
     for path in ["/edit/blocked-caller", "/cells/west/blocked-callers"] {
-        browser.get(path).await.says(200, "A change here reaches only this cell.");
+        browser
+            .get(path)
+            .await
+            .says(200, "A change here applies only to this site cluster (cell).");
     }
 }
 

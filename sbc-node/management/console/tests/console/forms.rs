@@ -117,10 +117,10 @@ async fn the_change_of_a_trunk_is_repeated_while_others_make_versions_and_then_g
     let seen = opened(&mut browser, "/edit/trunk?name=acme").await;
     site.node(0).on(PROVISION, |request: pb::ProvisionRequest| {
         assert_eq!(request.parent, Some(42));
-        Err::<pb::ProvisionReply, _>(Status::aborted("version 43 is in force"))
+        Err::<pb::ProvisionReply, _>(Status::aborted("version 43 is active"))
     });
     let page = browser.submit("/edit/trunk", &[("name", "acme"), ("seen", &seen)]).await;
-    page.says(409, "Version 43 is in force.");
+    page.says(409, "Version 43 is active.");
     assert_eq!(site.node(0).requests(PROVISION).len(), 5);
 }
 

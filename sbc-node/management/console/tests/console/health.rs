@@ -56,7 +56,7 @@ async fn the_overview_is_not_green_after_many_poor_calls_without_an_alarm() {
     let page = browser.get("/").await;
     page.says(200, "22 of 48 calls failed in the last hour.");
     page.says(200, "12 of 25 calls had bad audio in the last hour.");
-    assert!(!page.text().contains("Nothing needs a hand"));
+    assert!(!page.text().contains("All systems normal"));
 }
 
 #[tokio::test]
@@ -75,14 +75,14 @@ async fn the_overview_is_not_green_when_it_may_have_missed_something() {
         let coverage = Some(pb::Coverage { missing, ..Default::default() });
         Ok(pb::CurvesReply { coverage, ..Default::default() })
     });
-    browser.get("/").await.says(200, "Nothing needs a hand.");
+    browser.get("/").await.says(200, "All systems normal.");
 
     site.node(1).on("Node/Status", |_: pb::StatusRequest| {
         Ok(pb::StatusReply { state: "running".into(), ..Default::default() })
     });
     let page = browser.get("/").await;
     page.says(200, "The release on n2 raises no alarm when calls fail.");
-    page.says(200, "– new calls a second");
+    page.says(200, "– new calls per second");
     browser.get("/nodes/n2").await.says(200, "does not report its load");
 }
 
@@ -103,7 +103,7 @@ async fn a_trunk_without_peers_is_not_down_even_if_an_earlier_release_says_so() 
 async fn the_load_of_each_node_is_shown_and_a_full_disk_is_marked() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::View).await;
-    browser.get("/").await.says(200, "3.0 new calls a second");
+    browser.get("/").await.says(200, "3.0 new calls per second");
     for path in ["/nodes", "/nodes/n2"] {
         let page = browser.get(path).await;
         for words in ["25 %", "512 MiB of 1.0 GiB", "95 %, high", "14 of 100 pairs"] {

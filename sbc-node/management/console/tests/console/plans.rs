@@ -35,7 +35,10 @@ async fn losses_are_accepted_only_for_the_fields_that_were_planned() {
     plan.says(200, "All answered calls from trunk pbx would be refused.");
     plan.says(200, "Warning: agent 12 is no user.");
     let action = confirmation(&plan);
-    browser.submit("/edit/queue", &typed("tue", &action)).await.says(200, "accept the losses");
+    browser
+        .submit("/edit/queue", &typed("tue", &action))
+        .await
+        .says(200, "despite the effect on calls");
     assert!(site.node(0).requests("Entries/Change").is_empty());
 
     browser.submit("/edit/queue", &typed("mon", &action)).await.says(200, "Queue 600 is saved.");
@@ -164,7 +167,7 @@ async fn the_editor_applies_only_a_planned_text_and_never_over_another_change() 
         Ok(pb::ExportVersionReply { version: 43, document: "b = 1".into(), ..Default::default() })
     });
     let conflict = browser.submit("/edit/document", &typed("a = 1\r\n", &first, &outdated)).await;
-    conflict.says(409, "somebody else has changed the document");
+    conflict.says(409, "somebody else has changed the shared configuration");
     conflict.says(409, "a = 1");
     let second = seen(&conflict);
     let plan = browser.submit("/edit/document", &typed("a = 1\r\n", &second, &outdated)).await;
@@ -174,7 +177,7 @@ async fn the_editor_applies_only_a_planned_text_and_never_over_another_change() 
     assert!(site.node(0).requests("Versions/Apply").is_empty());
 
     let done = browser.submit("/edit/document", &typed("a = 1\r\n", &second, &apply)).await;
-    done.says(200, "Version 44 is in force.");
+    done.says(200, "Version 44 is active.");
 }
 
 #[tokio::test]
@@ -191,8 +194,8 @@ async fn a_rollback_that_loses_calls_asks_first() {
     browser
         .submit("/change/version", &typed(""))
         .await
-        .says(200, "Roll back and accept the losses");
-    browser.submit("/change/version", &typed("accepted")).await.says(200, "Version 43 is in force");
+        .says(200, "Roll back despite the effect on calls");
+    browser.submit("/change/version", &typed("accepted")).await.says(200, "Version 43 is active");
 }
 
 #[tokio::test]

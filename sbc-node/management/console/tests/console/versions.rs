@@ -22,7 +22,7 @@ async fn an_unconfirmed_version_shows_its_time_left_and_only_an_administrator_co
         let mut browser = site.signed_in(role).await;
         for path in ["/", "/alarms", "/versions"] {
             let page = browser.get(path).await;
-            page.says(200, "Version 42 is taken back in 2 h");
+            page.says(200, "Version 42 will be rolled back in 2 h");
             assert_eq!(page.html.contains(">Confirm<"), role == Role::Administer, "{path}");
         }
         let page =
@@ -41,11 +41,11 @@ async fn a_rollback_from_a_stale_page_passes_provisioning_but_no_change_of_the_d
     let mut browser = site.signed_in(Role::Administer).await;
     site.node(0).on("Versions/Rollback", |request: pb::RollbackRequest| match request.parent {
         Some(43) => Ok(pb::ConfigChange { version: 44, changed: true, ..Default::default() }),
-        _ => Err(Status::aborted("version 43 is in force")),
+        _ => Err(Status::aborted("version 43 is active")),
     });
     for (name, outcome) in [
         ("document", "somebody has changed the configuration since version 42"),
-        ("provisioned", "Version 44 is in force, with the document of 41."),
+        ("provisioned", "Version 44 is active, with the configuration of version 41."),
     ] {
         site.node(0).on("Versions/Diff", move |_: pb::DiffVersionsRequest| {
             let files = vec![pb::FileDifference { name: name.into(), text: String::new() }];

@@ -21,7 +21,7 @@ const VIEWS: [(&str, &str); 37] = [
     ("/trunks/alpha?period=24h", "192.0.2.7 up 12 days left"),
     ("/routes", "ruri +49 and 2 more alpha"),
     ("/routes?source=alpha&number=%2B49%2030-1&caller=7", "1. alpha peer +49301 7"),
-    ("/routes?source=alpha&number=1", "Refused with 404 Not Found."),
+    ("/routes?source=alpha&number=1", "Rejected with 404 Not Found."),
     ("/routes?source=gamma&number=1", "The test has not run. Node n1: no such trunk."),
     ("/users", "busy → 4711"),
     ("/registrations", "connected to n2"),
@@ -31,8 +31,8 @@ const VIEWS: [(&str, &str); 37] = [
     ("/alarms", "Trunk gamma: all peers are down"),
     ("/nodes", "192.0.2.100 0 n2"),
     ("/nodes/n2", "If you drain it now 7 calls move to n1."),
-    ("/configuration?node=n2", "In force on n2"),
-    ("/versions", "42 in force"),
+    ("/configuration?node=n2", "Active on n2"),
+    ("/versions", "42 active"),
     ("/versions/41", "-a = 1 +a = 2"),
     ("/numbers", "The first 100 of 1,000,000 Next"),
     ("/blocked-callers", "+49666 spam"),
@@ -112,7 +112,7 @@ async fn a_call_shows_both_legs_media_takeovers_links_and_fields_of_later_releas
         "pbx 192.0.2.1:5060 SBC alpha 192.0.2.7:5060",
         "INVITE sip:x SIP/2.0 From:",
         "3.3 % lost",
-        "nothing came",
+        "nothing received",
         "08:00:30.000 Another node took the call over",
         "Caller 3.1",
         "2027/call.wavab12 1 gap",
@@ -154,7 +154,7 @@ async fn the_overview_names_an_alarm_of_several_nodes_once() {
     page.says(200, "Alarm on n1, n2 since");
     assert_eq!(page.text().matches("all peers are down").count(), 1);
     site.node(0).on("History/Alarms", |_: pb::AlarmsRequest| Ok(pb::AlarmsReply::default()));
-    browser.get("/").await.says(200, "Nothing needs a hand.");
+    browser.get("/").await.says(200, "All systems normal.");
 }
 
 #[tokio::test]
@@ -180,16 +180,19 @@ async fn nodes_that_are_down_silent_or_old_are_named() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::View).await;
     site.node(1).hang("Calls/List");
-    browser.get("/calls").await.says(200, "without node n2, which did not answer within 2 s.");
+    browser
+        .get("/calls")
+        .await
+        .says(200, "lacks data from node n2, which did not answer within 2 s.");
     site.node(1).forget_all_methods();
     browser
         .get("/trunks")
         .await
-        .says(200, "without node n2, which does not answer this question yet");
+        .says(200, "lacks data from node n2, which does not support this request");
     *site.node(1).channel.lock() = Err("is down".to_owned());
     let page = browser.get("/").await;
     page.says(200, "Node n2 does not answer.");
-    assert_eq!(page.text().matches("without node n2, which is down.").count(), 1);
+    assert_eq!(page.text().matches("lacks data from node n2, which is down.").count(), 1);
 }
 
 #[tokio::test]
@@ -199,9 +202,9 @@ async fn no_page_is_empty_when_nothing_answers() {
     site.cluster.nodes.iter().for_each(|node| node.forget_all_methods());
     for (path, _) in VIEWS {
         let text = browser.get(path).await.text();
-        assert!(text.contains("does not answer this question yet"), "{path}: {text}");
+        assert!(text.contains("does not support this request"), "{path}: {text}");
         for claim in [
-            "Nothing needs a hand",
+            "All systems normal",
             "No call in the history",
             "No call failed",
             "Failed 0",
@@ -227,11 +230,11 @@ async fn a_search_says_what_it_does_not_cover() {
     });
     let page = browser.get("/search").await;
     for words in [
-        "without node n3, which is down.",
+        "lacks data from node n3, which is down.",
         "The history is 1 min 30 s behind",
         "reaches back only to 1970-01-02 00:00:00.",
         "The file of a day is damaged.",
-        "only a share of the others",
+        "only a sample of the other calls",
     ] {
         page.says(200, words);
     }
@@ -252,5 +255,5 @@ async fn the_thirty_third_search_at_once_is_refused_with_the_reason() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), all_wait).await.unwrap();
-    browser.get("/search").await.says(503, "32 pages at once, which is its limit");
+    browser.get("/search").await.says(503, "its limit of 32 pages at once");
 }

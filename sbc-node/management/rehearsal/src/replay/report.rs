@@ -252,7 +252,7 @@ impl<'a> Report<'a> {
         }
         for (number, Diversion { trunks, example }) in &self.diverted_emergencies {
             losses.push(format!(
-                "emergency calls to {number} would go another way from {}: one would {example}",
+                "emergency calls to {number} would be routed differently from {}: one would {example}",
                 list(trunks.iter())
             ));
         }

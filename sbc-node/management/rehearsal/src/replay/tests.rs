@@ -223,7 +223,7 @@ fn a_source_that_is_gone_loses_all_calls_of_its_trunk() {
     );
     assert_eq!((refused.calls, &*refused.example_call), (2, "beta-+4930112"));
     let losses = [
-        "emergency calls to 112 would go another way from trunks pbx, phones: one would fail over \
+        "emergency calls to 112 would be routed differently from trunks pbx, phones: one would fail over \
          from alpha to 198.51.100.8:5060 instead of 198.51.100.7:5060 (route outbound)",
         "all answered calls from trunk beta would be refused",
         "all answered calls to trunk phones would be refused",
@@ -444,7 +444,7 @@ fn a_trunk_that_an_operator_has_enabled_carries_calls() {
     let only = ("trunks = [\"alpha\", \"beta\"]", "trunks = [\"beta\"]");
     let report = node.replay(&[off, only], &[outbound("+491")]);
     assert_eq!(lines(&report), ["1 call would leave by beta instead of alpha (route outbound)"]);
-    let moved = "emergency calls to 112 would go another way from trunks pbx, phones: one would \
+    let moved = "emergency calls to 112 would be routed differently from trunks pbx, phones: one would \
                  leave by beta instead of alpha (route outbound)";
     assert_eq!(report.losses, [moved]);
 }

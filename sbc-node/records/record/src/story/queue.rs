@@ -46,7 +46,9 @@ pub(super) fn end(record: &ShownCall) -> Option<String> {
         QueueOutcome::Returned => {
             format!("The caller had waited {waited}, and rang {party} back. {goes_on}")
         }
-        QueueOutcome::Left => format!("The caller had waited {waited}, and left by its key."),
+        QueueOutcome::Left => {
+            format!("The caller had waited {waited}, and left the queue with a DTMF digit.")
+        }
         QueueOutcome::Callback => {
             format!("The caller had waited {waited}, and asked to be called back.")
         }

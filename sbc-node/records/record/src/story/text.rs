@@ -21,11 +21,11 @@ pub(super) fn finding(record: &ShownCall, text: &Sms) -> Option<Finding> {
         TextFate::Submitted | TextFate::Delivered | TextFate::Received | TextFate::Later(_) => {
             return None;
         }
-        TextFate::Unconfirmed => "Ask the centre's operator, or raise `smpp.response-timeout`.",
+        TextFate::Unconfirmed => "Ask the SMSC's operator, or raise `smpp.response-timeout`.",
         TextFate::Refused | TextFate::Undelivered => {
-            "Check both numbers, and ask the centre's operator."
+            "Check both numbers, and ask the SMSC's operator."
         }
-        TextFate::Expired => "Look for an alarm of the centre at that time, or for an absent user.",
+        TextFate::Expired => "Look for an alarm of the SMSC at that time, or for an absent user.",
         TextFate::NoCredit => "Check the sender's account in the charging system.",
         TextFate::Dropped => "Give the number to a user or a ring group, and check the routes.",
     };

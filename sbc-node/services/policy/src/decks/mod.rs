@@ -230,7 +230,7 @@ async fn load(source: DeckSource, deck: &Deck) -> anyhow::Result<Digest> {
         }
     };
     let (digest, table) =
-        read.map_err(|error| anyhow::anyhow!("{error:#}; the ones before stay in force"))?;
+        read.map_err(|error| anyhow::anyhow!("{error:#}; the previous ones stay active"))?;
     let (prefixes, ms) = (table.len(), began.elapsed().as_millis());
     deck.replace(table);
     tracing::info!(prefixes, ms, "rates loaded");
@@ -241,8 +241,8 @@ async fn load(source: DeckSource, deck: &Deck) -> anyhow::Result<Digest> {
 fn check_own_file(path: &Path, in_force: Digest) -> anyhow::Result<Digest> {
     anyhow::ensure!(
         digest(&std::fs::read(path)?) == in_force,
-        "{} has changed, but the deck of the cluster's version stays in force: `sbcctl config apply` \
-         changes that",
+        "{} has changed, but the deck of the cluster's version stays active: `sbcctl config \
+         apply` changes that",
         path.display()
     );
     Ok(in_force)

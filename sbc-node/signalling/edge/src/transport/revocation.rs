@@ -167,7 +167,7 @@ impl Lists {
                 Some(Alarm::new(
                     AlarmKind::Revocation,
                     format!("revocation list {path}"),
-                    format!("{error:#}; the one before stays in force"),
+                    format!("{error:#}; the previous one stays active"),
                 ))
             }
         };

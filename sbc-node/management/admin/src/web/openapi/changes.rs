@@ -229,7 +229,7 @@ fn versions() -> Vec<Operation> {
         |operation: Operation| operation.reply(200, reference("ConfigChange")).etag(VERSION);
     let shown = |operation: Operation| operation.reply(200, reference("Documents")).etag(VERSION);
     let apply = conditional(Operation::new("apply", "PUT /v1/config", "Replace the document"))
-        .query("confirm-within", whole(604_800_u32), "Seconds until it is taken back; 0: never.")
+        .query("confirm-within", whole(604_800_u32), "Seconds until it is rolled back; 0: never.")
         .body(reference("Documents"))
         .body_of("application/toml", json!({ "type": "string", "minLength": 1 }));
     let rollback = Operation::new("rollback", "POST /v1/config/rollback", "Return to a document");
@@ -238,7 +238,7 @@ fn versions() -> Vec<Operation> {
         shown(Operation::new("getConfig", "GET /v1/config", "The document, without secrets")),
         changed(apply),
         changed(conditional(rollback).body(choice())),
-        shown(version.segment("version", whole(u64::MAX), "0: the one in force.")),
+        shown(version.segment("version", whole(u64::MAX), "0: the active version.")),
         Operation::new("confirm", "POST /v1/config/confirm", "Keep the version that waits")
             .body_of("application/json", choice())
             .reply(200, reference("ConfirmVersionReply")),
@@ -247,7 +247,7 @@ fn versions() -> Vec<Operation> {
             .etag(VERSION),
         Operation::new("diffVersions", "GET /v1/config/diff", "The differences of two versions")
             .query("from", whole(u64::MAX), "0: the one before to.")
-            .query("to", whole(u64::MAX), "0: the one in force.")
+            .query("to", whole(u64::MAX), "0: the active version.")
             .reply(200, reference("DiffVersionsReply")),
     ]
 }

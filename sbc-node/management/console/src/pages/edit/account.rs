@@ -18,15 +18,23 @@ impl Subject for Account {
     const LIST: &'static str = "/accounts";
     const FIELDS: &'static [Field] = &[
         Field::text(NAME, "Name", ""),
-        Field::text("password", "Password", "Each change needs one, and ends the sessions.")
-            .of(Kind::Password),
+        Field::text(
+            "password",
+            "Password",
+            "Required for every change. Saving signs the account out everywhere.",
+        )
+        .of(Kind::Password),
         Field::text(
             "role",
             "Role",
             "`operate` can change calls, and `administer` also the configuration.",
         )
         .select(Choices::Words(&["view", "operate", "administer"])),
-        Field::text("tenant", "Tenant", "The one domain that it sees. Empty: it sees everything."),
+        Field::text(
+            "tenant",
+            "Tenant",
+            "Restricts the account to this domain. Leave empty for access to all tenants.",
+        ),
         Field::text("recordings", "May hear recordings", "").of(Kind::Checkbox),
     ];
 

@@ -20,7 +20,7 @@ use crate::show::words;
 /// The only sections that a cell of an earlier release lists and changes.
 const EARLIER_SECTIONS: [&str; 3] = ["queue", "ring-group", "sound"];
 const EARLIER_RELEASE: &str = "a cell of an earlier release has no forms for the trunks, groups and \
-    routes of its document: update the cell, or use the editor under Configuration";
+    routes of its shared configuration: update the cell, or use the editor under Configuration";
 
 /// The entries of these sections of the operator's document, in their order.
 pub(crate) async fn list(ask: &Ask, sections: &[&str]) -> Result<pb::ListEntriesReply, Status> {

@@ -349,13 +349,13 @@ mod tests {
         for (message, field) in [
             ("trunk \"acme\": \"192.0.2.300\" is not a peer", Some("peers")),
             ("source 192.0.2.1 belongs to another trunk on the same interface", Some("peers")),
-            ("trunk \"acme\": missing key \"interface\"", Some("interface")),
+            ("trunk \"acme\": missing setting \"interface\"", Some("interface")),
             ("trunk \"acme\": sources: a value cannot have ${…}", Some("sources")),
             ("trunk \"acme\": a password is missing", Some("password")),
             ("trunk \"acme\": there is no class \"customers\"", Some("class")),
-            ("trunk \"acme\": unknown key \"trustd\"", Some("more")),
+            ("trunk \"acme\": unknown setting \"trustd\"", Some("more")),
             ("trunk \"acme\": max-cps is at most 9", Some("max-cps")),
-            ("\"acme\" belongs to the operator's document", Some("name")),
+            ("\"acme\" belongs to the operator's shared configuration", Some("name")),
             ("trunk \"acme\": 192.0.2.10 is unreachable", None),
         ] {
             assert_eq!(blamed(message), field, "{message}");

@@ -43,9 +43,13 @@ impl Subject for Group {
             .written_as(Notation::Counts),
         Field::text("max-calls", "Concurrent calls", "Of the whole group. Default: no limit.")
             .written_as(Notation::Count),
-        Field::text(MORE, "Other keys", "Keys of `[[group]]` as JSON: `{\"max-trunks\": 2}`")
-            .of(Kind::Json)
-            .begins("Advanced"),
+        Field::text(
+            MORE,
+            "Other settings",
+            "Settings of `[[group]]` as JSON: `{\"max-trunks\": 2}`",
+        )
+        .of(Kind::Json)
+        .begins("Advanced"),
     ];
 
     async fn read(ask: &Ask, name: &str) -> Result<Original, Status> {

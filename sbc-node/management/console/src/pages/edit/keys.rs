@@ -1,6 +1,6 @@
 //! Converts between the keys of an entry of the configuration and the fields of its form.
 //!
-//! A key that no field can show exactly appears as JSON in the field "Other keys", so a form never drops
+//! A key that no field can show exactly appears as JSON in the field "Other settings", so a form never drops
 //! a key.
 
 use serde_json::{Map, Value};

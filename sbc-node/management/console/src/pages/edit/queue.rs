@@ -15,7 +15,7 @@ const SOUND: Kind = Kind::Select(Choices::Sounds);
 const NAME_FIELD: Field = Field::text(
     NAME,
     "Name",
-    "Its extension, which a route must match. With several tenants: `600@b.example`",
+    "The extension number. A route must match it. With several tenants: `600@b.example`",
 );
 const ALIASES_FIELD: Field =
     Field::text("aliases", "DIDs and aliases", "Other numbers that reach it: `+493055500`")
@@ -33,7 +33,7 @@ const QUEUE_FIELDS: &[Field] = &[
         .begins("Agents"),
     Field::text("order", "Order", "Which free agent is called first. Default: `longest-idle`")
         .select(Choices::Words(&["longest-idle", "listed"])),
-    Field::text("tiers", "Further agents", "A line for each tier, with its delay: `30s: 13, 14`")
+    Field::text("tiers", "Overflow agents", "A line for each tier, with its delay: `30s: 13, 14`")
         .of(Kind::Lines)
         .written_as(Tiers),
     Field::text("ring-time", "Ring time", "For each agent. Default: `20s`").written_as(Span),
@@ -46,7 +46,7 @@ const QUEUE_FIELDS: &[Field] = &[
     Field::text(
         "max-misses",
         "Missed calls",
-        "This many in a row pause an agent; 0 for never. Default: 1.",
+        "An agent is paused after this many missed calls in a row; 0 never pauses. Default: 1.",
     )
     .written_as(Count),
     Field::text(
@@ -55,15 +55,15 @@ const QUEUE_FIELDS: &[Field] = &[
         "Asks for a DTMF digit, so that voicemail cannot answer.",
     )
     .of(SOUND),
-    Field::text("accept-key", "Digit that accepts", "Default: `1`"),
-    Field::text("music", "Music on hold", "Required. Upload a sound under Queues first.")
+    Field::text("accept-key", "DTMF digit to accept", "Default: `1`"),
+    Field::text("music", "Music on hold", "Required. Upload an audio file under Queues first.")
         .of(SOUND)
         .begins("Announcements"),
-    Field::text("greeting", "Greeting", "Callers hear it to its end first.").of(SOUND),
+    Field::text("greeting", "Greeting", "Played in full before the caller waits for an agent.").of(SOUND),
     Field::text(
         "positions",
         "Positions",
-        "The sounds for position 1, 2 and so on. The last one covers the rest.",
+        "The prompts for queue position 1, 2 and so on. The last prompt is used for all later positions.",
     )
     .written_as(List),
     Field::text("position-every", "Announce every", "Default: `60s`").written_as(Span),
@@ -89,7 +89,7 @@ const QUEUE_FIELDS: &[Field] = &[
         .written_as(Count)
         .begins("Limits and overflow"),
     Field::text("max-wait", "Longest wait", "`10m`, or `off`. Default: `1h`").written_as(Span),
-    Field::text("fallback", "Fallback", "Receives the callers that may not wait."),
+    Field::text("fallback", "Fallback", "Overflow destination for callers who cannot wait in the queue."),
     Field::text(
         "without-agents",
         "Without agents",
@@ -99,7 +99,7 @@ const QUEUE_FIELDS: &[Field] = &[
     Field::text("leave.key", "Digit to leave", "Such as `0`. Default: none.")
         .enabling_table()
         .begins("Leaving and callback"),
-    Field::text("leave.to", "Leaving goes to", "Default: the fallback."),
+    Field::text("leave.to", "Destination after leaving", "Default: the fallback."),
     Field::text("callback.key", "Digit for a callback", "Such as `1`. Default: none.")
         .enabling_table(),
     Field::text(
@@ -117,11 +117,11 @@ const QUEUE_FIELDS: &[Field] = &[
     Field::text(
         "service-level",
         "Service level",
-        "Reports count a wait up to this as in time. Default: `20s`",
+        "Reports count calls answered within this time as meeting the target. Default: `20s`",
     )
     .written_as(Span)
     .begins("Advanced"),
-    Field::text(MORE, "Other keys", "Keys of `[[queue]]` as JSON: `{\"priority\": 5}`")
+    Field::text(MORE, "Other settings", "Settings of `[[queue]]` as JSON: `{\"priority\": 5}`")
         .of(Kind::Json),
 ];
 
@@ -135,7 +135,7 @@ const GROUP_FIELDS: &[Field] = &[
         .select(Choices::Words(&["all", "listed", "longest-idle"])),
     Field::text("ring-time", "Ring time", "For each member. Default: `20s`").written_as(Span),
     Field::text("fallback", "Fallback", "Receives the call if no member answers."),
-    Field::text(MORE, "Other keys", "Keys of `[[ring-group]]` as JSON.").of(Kind::Json),
+    Field::text(MORE, "Other settings", "Settings of `[[ring-group]]` as JSON.").of(Kind::Json),
 ];
 
 pub(crate) struct Entry<const IS_QUEUE: bool>;

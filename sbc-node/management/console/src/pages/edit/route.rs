@@ -29,13 +29,16 @@ const HOURS_FIELD: Field = Field::text("hours", "Hours", "`08:00-18:00`. Default
 const DAYS_FIELD: Field = Field::text("days", "Days", "Default: every day.")
     .several(Choices::Words(&["mon", "tue", "wed", "thu", "fri", "sat", "sun"]));
 const POSITION_FIELD: Field =
-    Field::text(POSITION, "Position", "The first route that matches a call decides.")
+    Field::text(POSITION, "Position", "A call uses the first route that matches.")
         .select(Choices::Positions)
         .without_key();
-const MORE_FIELD: Field =
-    Field::text(MORE, "Other keys", "Keys of `[[route]]` as JSON: `{\"methods\": \"INVITE\"}`")
-        .of(Kind::Json)
-        .begins("Advanced");
+const MORE_FIELD: Field = Field::text(
+    MORE,
+    "Other settings",
+    "Settings of `[[route]]` as JSON: `{\"methods\": \"INVITE\"}`",
+)
+.of(Kind::Json)
+.begins("Advanced");
 
 const ROUTE_FIELDS: &[Field] = &[
     Field::text(NAME, "Name", "CDRs and logs show it.").begins("General"),
@@ -186,8 +189,10 @@ fn remarks(others: &RouteList, index: usize, keys: &Keys) -> Vec<Note> {
     let (earlier, later) = others.overlapping(index, keys);
     let mut position = Note::new(Tone::Info, position);
     if !earlier.is_empty() {
-        let advice =
-            format!("Earlier routes keep the calls that they match: {}.", listed(&earlier));
+        let advice = format!(
+            "These earlier routes take precedence for the calls that they match: {}.",
+            listed(&earlier)
+        );
         position = position.advice(advice);
     }
     let mut remarks = vec![position];

@@ -40,11 +40,11 @@ impl Subject for Number {
     const PATH: &'static str = "/edit/number";
     const LIST: &'static str = "/numbers";
     const FIELDS: &'static [Field] = &[
-        Field::text(NAME, "Number", "`+49305551234`, or a block: `+4930555*`"),
+        Field::text(NAME, "Number", "`+49305551234`, or a DID range: `+4930555*`"),
         Field::text(
             "target",
             "Trunk or group",
-            "It gets the calls of routes with `numbers = true`.",
+            "Receives the calls to this DID from routes with `numbers = true`.",
         )
         .select(Choices::Targets),
         Field::text(
@@ -54,8 +54,8 @@ impl Subject for Number {
         ),
     ];
     const TENANT_FIELDS: Option<&'static [Field]> = Some(&[
-        Field::text(NAME, "Number", "One of your numbers, or a number from one of your blocks."),
-        Field::text("target", "User", "It gets the calls to the number: `100`"),
+        Field::text(NAME, "Number", "One of your DIDs, or a number from one of your DID ranges."),
+        Field::text("target", "User", "Receives the calls to this DID: `100`"),
     ]);
 
     async fn read(ask: &Ask, name: &str) -> Result<Original, Status> {
@@ -96,7 +96,11 @@ impl Subject for BlockedCaller {
     const PATH: &'static str = "/edit/blocked-caller";
     const LIST: &'static str = "/blocked-callers";
     const FIELDS: &'static [Field] = &[
-        Field::text(NAME, "Number", "One whole number, in any spelling. Its calls get 403."),
+        Field::text(
+            NAME,
+            "Number",
+            "One complete number, in any format. Calls from it are rejected with 403.",
+        ),
         Field::text("note", "Note", "Such as the reason; optional."),
     ];
 

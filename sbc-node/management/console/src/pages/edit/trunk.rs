@@ -31,7 +31,7 @@ impl Subject for Trunk {
     const FIELDS: &'static [Field] = &[
         Field::text(NAME, "Name", "Routes, numbers and CDRs refer to the trunk by this name.")
             .begins("General"),
-        Field::text("class", "Class", "A template for the settings that are left empty here.")
+        Field::text("class", "Trunk template (class)", "A template for the settings that are left empty here.")
             .select(Choices::Classes),
         Field::text("interface", "Interface", "Required unless the class sets one.")
             .select(Choices::Interfaces),
@@ -40,7 +40,7 @@ impl Subject for Trunk {
             "Stored in",
             "The API and portals can change provisioned trunks, and a rollback leaves them alone.",
         )
-        .select(Choices::Labelled(&[(DOCUMENT, "Configuration document"), ("", "Provisioned trunks")]))
+        .select(Choices::Labelled(&[(DOCUMENT, "Shared configuration"), ("", "Provisioned trunks")]))
         .without_key(),
         Field::text("peers", "Peers", "Outbound calls go to: `sip.example.net, 198.51.100.20:5080`")
             .written_as(Notation::Words)
@@ -100,7 +100,7 @@ impl Subject for Trunk {
             .written_as(Notation::Count)
             .begins("Limits"),
         Field::text("max-cps", "Calls per second", "Default: no limit.").written_as(Notation::Number),
-        Field::text(MORE, "Other keys", "Keys of `[[trunk]]` as JSON: `{\"trusted\": true}`")
+        Field::text(MORE, "Other settings", "Settings of `[[trunk]]` as JSON: `{\"trusted\": true}`")
             .of(Kind::Json)
             .begins("Advanced"),
     ];

@@ -19,16 +19,21 @@ impl Subject for User {
     const FIELDS: &'static [Field] = &[
         Field::text(NAME, "Name", "With its domain if domains are tenants: `100@b.example`")
             .begins("Account"),
-        Field::text("password", "Password", "Empty: the stored one stays.").of(Kind::Password),
-        Field::text("address", "Addresses", "Empty: the name at every domain."),
+        Field::text("password", "Password", "Leave empty to keep the stored password.")
+            .of(Kind::Password),
+        Field::text("address", "Addresses", "Default: the user name at any domain."),
         Field::text("alias", "DIDs and aliases", "Numbers that ring the user: `+49305551234, 10`"),
         Field::text("caller-id", "Caller ID", "The number that carriers and PBXs see."),
-        Field::text("appearances", "Shared line keys", "Up to 24. Empty: no shared line."),
+        Field::text("appearances", "Shared line appearances", "Up to 24. Empty: no shared line."),
         Field::text("forward", "Forward all calls to", "A number or a user.").begins("Forwarding"),
         Field::text("forward-busy", "Forward if busy to", ""),
         Field::text("forward-no-answer", "Forward if not answered to", ""),
         Field::text("forward-offline", "Forward if offline to", ""),
-        Field::text("ring", "Ring time", "5 to 600 seconds. Empty: that of the phones' trunk."),
+        Field::text(
+            "ring",
+            "Ring time",
+            "5 to 600 seconds. Default: the ring time of the phones' trunk.",
+        ),
         Field::text("do-not-disturb", "Do not disturb", "").of(Kind::Checkbox),
     ];
     const TENANT_FIELDS: Option<&'static [Field]> = Some(Self::FIELDS);

@@ -30,7 +30,7 @@ fn each_other_way_is_a_loss() {
     let node = Running::new(&[]);
     assert_eq!(
         losses(&node, route("source = 'phones'\nruri-regex = '^1..$'\ntarget = 'pbx'")),
-        "emergency calls to 112 would go another way from trunk phones: one would leave by pbx \
+        "emergency calls to 112 would be routed differently from trunk phones: one would leave by pbx \
          instead of alpha (route route-1)"
     );
     for (edit, cause) in [

@@ -36,7 +36,7 @@ fn a_cell_sees_the_targets_and_the_callers_behind_its_front() {
     let lines = lines(&report).join("\n");
     assert!(lines.starts_with("1 call would leave by beta instead of alpha"), "{lines}");
     assert!(
-        report.losses[0].starts_with("emergency calls to 112 would go another way"),
+        report.losses[0].starts_with("emergency calls to 112 would be routed differently"),
         "{report:?}"
     );
 }

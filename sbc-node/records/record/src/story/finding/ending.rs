@@ -153,7 +153,7 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
         ),
         EndCause::InternalError => (
             format!("An error in the SBC ended the call, on node {node}."),
-            "The log names its place. Please report it.",
+            "The log names the source location. Please report it.",
         ),
         EndCause::Refused
         | EndCause::Operator

@@ -180,7 +180,11 @@ mod tests {
                 "do-not-disturb",
                 "disturbed",
             ),
-            (failed(json!({ "cause": "line-busy", "status": 486 })), "line-busy", "line keys"),
+            (
+                failed(json!({ "cause": "line-busy", "status": 486 })),
+                "line-busy",
+                "shared line appearances",
+            ),
             (failed(dated), "certificate", "expired on 2026-11-30 at 23:59:59 UTC."),
             (audio(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
             (audio(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),

@@ -118,7 +118,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::LineBusy => (
             "line-busy",
-            format!("All line keys of {} were in use.", called(record)),
+            format!("All shared line appearances of {} were in use.", called(record)),
             "Nothing is broken. `appearances` of the user sets their number.".to_owned(),
         ),
         AttemptCause::Cancelled

@@ -53,7 +53,7 @@ impl Sentinels {
             let master = moved_to(first, about.get("ip")?, about.get("port")?.parse().ok()?);
             (is_up && *about.get("name")? == self.master).then_some(master)
         });
-        usable.ok_or_else(|| ended(format!("the sentinels know no living master {}", self.master)))
+        usable.ok_or_else(|| ended(format!("the sentinels know no healthy master {}", self.master)))
     }
 }
 

@@ -80,7 +80,7 @@ fn a_revoked_certificate_is_refused_as_soon_as_the_file_says_so() {
         lists.refresh();
         assert_eq!(authority.check(&lists, 8), Err(webpki::Error::CertRevoked));
         let alarms = lists.alarms(0);
-        assert!(alarms[0].text.ends_with("; the one before stays in force"), "{alarms:?}");
+        assert!(alarms[0].text.ends_with("; the previous one stays active"), "{alarms:?}");
     }
     authority.revokes(&[], 2100, "a.crl");
     lists.refresh();
