@@ -361,8 +361,8 @@ fn machine_keys(sections: &[Section]) -> String {
     };
     format!(
         "### Keys that need a restart\n\n{}\n### Keys that stay with the machine\n\n\
-         With `configuration = \"cluster\"`, a node takes these keys from its own file, and all others \
-         from the version in force.\n\n{}\n",
+         With `configuration = \"cluster\"`, a node takes these settings from its own file, and all \
+         others from the active version of the shared configuration.\n\n{}\n",
         write(restart),
         write(machine)
     )

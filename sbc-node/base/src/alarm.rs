@@ -43,40 +43,41 @@ kinds! {
     Records = "records", "SbcCdrsFailing";
     /// CDRs are on one disk only, or wait for the cluster.
     ///
-    /// - `cdrs-not-copied` …, `cdr-copies-failing` …, `cdrs-unsettled` …: CDRs have had no copy on
-    ///   another node, or have waited for the cluster, for 5 min; or this node cannot store copies
+    /// - `cdrs-not-copied` …, `cdr-copies-failing` …, `cdrs-unsettled` …: CDRs have waited 5 min to
+    ///   be copied or replicated to another node, or this node cannot store copies
     /// - `cdrs-damaged FILE:` …: a CDR file or a copy is [damaged](call-records.md#damaged-files),
     ///   and is not repaired
     CdrCopies = "cdr-copies", "SbcAlarm";
     /// A billing system that gets CDRs.
     ///
-    /// - `cdr sink NAME:` …: a billing system does not take CDRs, or files were removed before it
-    ///   got them
+    /// - `cdr sink NAME:` …: a billing system does not accept CDRs, or files were deleted before
+    ///   delivery
     /// - `prepaid:` …: a peer of the [charging system](charging.md#peers) is down or refuses the
     ///   node, or a request for credit got no answer
     Billing = "billing", "SbcAlarm";
     /// No majority confirms the node.
     ///
-    /// - `no quorum` …: no majority confirms this node; after a start, it enters the log and
-    ///   `sbcctl alarms` only if it lasts 45 s
-    /// - `log diverged:` …: the other members have gone on from
+    /// - `no quorum` …: this node has no contact with a majority; after a start, it is logged only
+    ///   if it lasts 45 s
+    /// - `log diverged:` …: the other members have continued from
     ///   [an earlier state](membership.md#clones-and-snapshots-of-machines)
-    /// - `no commits:` …: the node has a lease, but the log has
+    /// - `no commits:` …: the node reaches the leader, but the Raft log has
     ///   [not advanced](failover.md#large-packets-are-lost) for 5 s
     /// - `disk of DIRECTORY:` …: the [disk](failover.md#a-disk-fails) of the cluster's log is full,
     ///   fails or hangs
     Quorum = "quorum", "SbcNoQuorum";
     /// A device of floating addresses.
     ///
-    /// - `a device of floating addresses has no carrier:` …, `a device of floating addresses is missing:` …:
-    ///   the text names the device; the node gives calls and addresses to the others
-    /// - `gateway` … `does not answer on` …: the node gives calls and addresses to one that the gateway
-    ///   answers. Check the VLAN of the switch port, or the gateway if all nodes have the alarm
+    /// - `a device of floating addresses has no carrier:` …,
+    ///   `a device of floating addresses is missing:` …: a virtual IP's network device is down or
+    ///   missing; other nodes take over
+    /// - `gateway` … `does not answer on` …: a node that can reach the gateway takes over. Check
+    ///   the VLAN of the switch port, or the gateway if all nodes have the alarm
     Link = "link", "SbcAlarm";
     /// A floating address that the node cannot serve.
     ///
-    /// - `floating address` …: the node cannot put it on its device, lacks it, or has it in another
-    ///   group than the cluster; or another machine uses it
+    /// - `floating address` …: the virtual IP cannot be added to its device, is configured
+    ///   differently on this node, or is in use by another machine
     Address = "address", "SbcAlarm";
     /// The cloud does not deliver a floating address to its holder, or would not.
     ///
@@ -88,15 +89,16 @@ kinds! {
     /// Lookups and applications.
     ///
     /// - `lookup NAME:` …, `application NAME:` …, `user directory:` …: the service, or the database
-    ///   or RADIUS server of the users, does not answer, or not usefully; the text ends with the
-    ///   cause
+    ///   or RADIUS server of the users, does not answer or returns errors
     /// - `bot TRUNK:` …: the last attempt to connect to the [bot](bots.md) has failed
     /// - `message centre NAME:` …: the node cannot bind to the [SMSC](sms.md#in-a-cluster) of this
     ///   trunk; messages wait
-    /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms-rules.md#storage), and refuses texts
-    /// - `file of XCAP:` …: a node without a cluster cannot use [its file](xcap.md#storage), and refuses requests
-    /// - `XMPP server TRUNK:` …: the [XMPP server](xmpp.md#faults) is down, refuses the component, or does
-    ///   not answer; no message and no presence passes
+    /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms-rules.md#storage),
+    ///   and rejects SMS
+    /// - `file of XCAP:` …: a node without a cluster cannot use [its file](xcap.md#storage), and
+    ///   rejects requests
+    /// - `XMPP server TRUNK:` …: the [XMPP server](xmpp.md#faults) is down, refuses the component,
+    ///   or does not answer; no message and no presence passes
     /// - `file of XMPP:` …: a node without a cluster cannot use [its file](xmpp.md#in-a-cluster)
     /// - `msrp:` …: the node cannot listen for an [MSRP](mobile.md#msrp) stream, or cannot connect
     ///   to its peer
@@ -104,7 +106,7 @@ kinds! {
     /// A rate deck that could not be loaded.
     ///
     /// - `rates:` …: a new rate deck cannot be loaded, or a node's copy of a
-    ///   [version's deck](changes.md#rate-decks) has changed; the previous one stays in force
+    ///   [version's deck](changes.md#rate-decks) has changed; the previous deck stays active
     Rates = "rates", "SbcAlarm";
     /// A registration with a trunk.
     ///
@@ -116,8 +118,8 @@ kinds! {
     Name = "name", "SbcAlarm";
     /// All peers of a trunk are down.
     ///
-    /// - `trunk NAME: all peers are down`: no peer answers its probes; calls to the trunk fail or
-    ///   go to the next one
+    /// - `trunk NAME: all peers are down`: no peer answers OPTIONS pings; calls fail or use the
+    ///   next trunk
     Trunk = "trunk", "SbcTrunkDown";
     /// Most calls to a trunk fail, or the node refuses most calls from it.
     ///
@@ -135,37 +137,38 @@ kinds! {
     Mos = "mos", "SbcBadAudio";
     /// Most calls of a trunk have one-way audio or none.
     ///
-    /// - `trunk NAME: calls have no audio from it:` …: most of the latest calls had one-way audio or
-    ///   none, because no RTP came from this trunk
+    /// - `trunk NAME: calls have no audio from it:` …: most of the latest calls had one-way audio
+    ///   or none, because no RTP came from this trunk
     NoAudio = "no-audio", "SbcNoAudio";
     /// Another node of the cluster is down.
     ///
     /// - `node NAME: is down`, `cannot be reached`: another node of the cluster is lost
-    /// - `node NAME: its log has diverged` …: it has
-    ///   [other writes](membership.md#clones-and-snapshots-of-machines) than the majority
+    /// - `node NAME: its log has diverged` …: its Raft log
+    ///   [differs](membership.md#clones-and-snapshots-of-machines) from the majority's
     /// - `node NAME: heartbeats pass` …: its link to this node
     ///   [loses large packets](failover.md#large-packets-are-lost)
-    /// - `node NAME: has started again after a crash`: only among the past alarms, so no alert
-    ///   fires; it begins up to 10 s before the crash
+    /// - `node NAME: has started again after a crash`: listed only as a past alarm, so no alert
+    ///   fires
     Node = "node", "SbcNodeDown";
     /// The node has refused a new configuration, and runs an earlier one.
     ///
-    /// - `reload-refused:` …: the last reload was refused, so the configuration in force is not
-    ///   that of the file; until a reload succeeds or the node restarts
+    /// - `reload-refused:` …: the last reload failed, so the active configuration differs from the
+    ///   file
     /// - `version-refused:` …, `no-version:` …, `version-unsaved:` …: the node cannot
-    ///   [run the version](version-rules.md#when-something-fails) in force, the cluster cannot make
-    ///   its first one, or the copy on this node's disk is behind
+    ///   [run the active version](version-rules.md#when-something-fails), the cluster cannot create
+    ///   its first version, or the node's copy on disk is outdated
     Configuration = "configuration", "SbcConfigurationRefused";
     /// Another node runs other trunks, routes or rules than this one.
     ///
-    /// - `configuration of node NAME: differs` …: another node has run other trunks, routes or
-    ///   rules than this one for 3 s
+    /// - `configuration of node NAME: differs` …: another node's trunks, routes or rules have
+    ///   differed from this node's for 3 s
     Drift = "drift", "SbcConfigurationsDiffer";
     /// A certificate that expires.
     ///
     /// - `certificate of the cluster: is due and cannot be renewed:` …: the node cannot replace its
     ///   own certificate; the text has the reason
-    /// - `certificate FILE: expires in` …: a quarter of its lifetime is left, and 30 days at most
+    /// - `certificate FILE: expires in` …: less than a quarter of its lifetime and less than 30
+    ///   days remain
     /// - `certificate FILE: expired`: peers that verify certificates refuse connections
     Certificate = "certificate", "SbcCertificateExpires";
     /// A renewed certificate that is not in use yet.
@@ -174,7 +177,7 @@ kinds! {
     ///   now, so the node presents the [old certificate](certificates.md#files)
     /// - `certificate NAME: not issued` …, `certificate NAME: not renewed:` …: an
     ///   [order](certificates.md#when-something-fails) is under way, overdue or has failed; the
-    ///   text has the CA's words
+    ///   text quotes the CA
     /// - `acme: nothing is ordered:` …, `acme.listen:` …: the state of orders cannot be stored, or
     ///   the port for challenges cannot be opened
     Renewal = "renewal", "SbcAlarm";
@@ -214,14 +217,14 @@ kinds! {
     Shard = "shard", "SbcAlarm";
     /// A task of the node that has ended.
     ///
-    /// - `task NAME: has ended`: a task of the node has ended, mostly by a bug
+    /// - `task NAME: has ended`: an internal task has stopped, usually because of a bug
     Task = "task", "SbcAlarm";
     /// The machine's wall clock differs from those of most nodes.
     ///
-    /// - `the clock is` …: the machine's [clock](cluster.md#clocks) is more than 1 s away from
-    ///   those of most nodes
+    /// - `the clock is` …: the machine's [clock](cluster.md#clocks) differs from the other nodes by
+    ///   more than 1 s
     /// - `certificate of the cluster:` … `compare the clocks` …: the node has no majority, and it
-    ///   or a peer refuses a [certificate](membership.md#certificates) because of its time
+    ///   or a peer refuses a [certificate](membership.md#certificates) as expired or not yet valid
     Clock = "clock", "SbcAlarm";
     /// The disk of the cluster's log has lost data, which the node writes again.
     ///
@@ -232,12 +235,13 @@ kinds! {
     ///
     /// - `kernel relay:` …: `media.kernel` names [a method](kernel-relay.md#methods) that does not
     ///   work on this host, so userspace relays all media
-    /// - `kernel bypass:` …: `media.kernel` is `"ebpf"`, but the program of the bypass does not load
+    /// - `kernel bypass:` …: `media.kernel` is `"ebpf"`, but the eBPF program for `media.bypass`
+    ///   does not load
     KernelRelay = "kernel-relay", "SbcAlarm";
     /// No other node is ready to take over from this one.
     ///
-    /// - `no standby:` …: all other nodes are down, drained or still joining, or so many members are
-    ///   down that the rest would have no majority without this node
+    /// - `no standby:` …: all other nodes are down, drained or still joining, or so many members
+    ///   are down that the rest would have no majority without this node
     Standby = "standby", "SbcAlarm";
 }
 

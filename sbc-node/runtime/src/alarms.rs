@@ -215,7 +215,7 @@ pub(crate) fn samples(alarms: &[LoggedAlarm], out: &mut Vec<Sample>) {
     }
     for ((kind, name), count) in by_subject {
         samples! { out;
-            /// Alarms about a trunk or another node, by its name; only while there are any.
+            /// Active alarms by trunk or node name. Absent while there are none.
             gauge "sbc_named_alarms" {kind, name} = count;
         }
     }

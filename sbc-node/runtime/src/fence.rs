@@ -135,10 +135,10 @@ pub(crate) fn samples(handle: &Handle, out: &mut Vec<Sample>) {
     samples! { out;
         /// The time for which this node may be silent before the others take over.
         gauge "sbc_cluster_handover_seconds" = delay.as_secs_f64();
-        /// Leases of this node that ended before the next confirmation came.
+        /// Times that this node's lease expired before the leader renewed it.
         counter "sbc_cluster_lease_lapses" = counters.lease_lapses;
-        /// The longest time since the start from a confirmed request for a lease to the next
-        /// confirmation. The lease lapses if this exceeds `lease`.
+        /// Longest gap between lease renewals since the node started. The lease expires if the gap
+        /// exceeds `lease`.
         gauge "sbc_cluster_lease_gap_max_seconds" = counters.lease_age_max.as_secs_f64();
     }
 }

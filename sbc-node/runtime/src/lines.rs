@@ -166,12 +166,13 @@ impl Source for Lines {
         }
         for (result, count) in ["granted", "busy", "undecided"].into_iter().zip(&self.replies) {
             samples! { out;
-                /// Seizures and incoming calls that have asked for a key of a [shared line](shared-lines.md).
+                /// Seizures and inbound calls that requested a [shared line](shared-lines.md)
+                /// appearance.
                 counter "sbc_appearance_claims" {result} = count;
             }
         }
         samples! { out;
-            /// Keys of shared lines that are in use in the whole cluster.
+            /// Shared line appearances in use, cluster-wide.
             gauge "sbc_appearances" = self.switchboard.lock().appearances().count();
         }
     }

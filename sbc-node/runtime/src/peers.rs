@@ -17,7 +17,7 @@ pub(crate) fn samples(handle: &Handle, out: &mut Vec<Sample>) {
             gauge "sbc_cluster_peer_connected" {peer: name} = peer.connected;
             /// Recent time from sending a frame to its acknowledgement.
             gauge "sbc_cluster_peer_rtt_seconds" {peer: name} = number(peer.rtt_us) / 1e6;
-            /// On the leader: entries of the log that the node lacks.
+            /// On the leader: Raft log entries by which the node lags.
             gauge "sbc_cluster_peer_lag_entries" {peer: name} = entries;
             /// Bytes sent to the node and not acknowledged.
             gauge "sbc_cluster_peer_lag_bytes" {peer: name} = peer.lag_bytes;
@@ -25,10 +25,10 @@ pub(crate) fn samples(handle: &Handle, out: &mut Vec<Sample>) {
             counter "sbc_cluster_peer_sent_bytes" {peer: name} = peer.sent_bytes;
             /// Bytes that came from the node.
             counter "sbc_cluster_peer_received_bytes" {peer: name} = peer.received_bytes;
-            /// Messages dropped: the queue to the node was full or its stream broke; Raft sends
-            /// again.
+            /// Messages to the node dropped on a full queue or broken connection. Raft resends
+            /// them.
             counter "sbc_cluster_peer_dropped" {peer: name} = peer.dropped;
-            /// Streams of the node closed for a frame out of place; alert above 0.
+            /// Connections from the node closed for a protocol error; alert above 0.
             counter "sbc_cluster_peer_malformed" {peer: name} = peer.malformed;
             /// Streams opened to the node.
             counter "sbc_cluster_peer_connects" {peer: name} = peer.connects;

@@ -681,18 +681,17 @@ impl Source for Replication {
         let sign = if ahead_ms < 0 { -1.0 } else { 1.0 };
         let clock_offset_s = sign * number(ahead_ms.unsigned_abs()) / 1e3;
         samples! { out;
-            /// 1 while a majority confirms this node within its lease; alert at 0.
+            /// 1 while this node is in contact with a majority; alert at 0.
             gauge "sbc_cluster_quorum" = self.handle.lease_valid();
             /// This machine's wall clock minus the time on which most nodes agree.
             gauge "sbc_cluster_clock_offset_seconds" = clock_offset_s;
-            /// Damage that the running node has found in its log or snapshot. It writes them again;
-            /// replace the disk.
+            /// Corruptions found and rewritten in the Raft log or snapshot; replace the disk.
             counter "sbc_cluster_disk_damages" = self.handle.damages_found();
-            /// Calls written to the log and committed.
+            /// Call state writes committed to the cluster.
             counter "sbc_cluster_writes_committed" = &written.committed;
-            /// Calls not committed in time; they go on unprotected.
+            /// Call state writes not committed in time; those calls lack failover protection.
             counter "sbc_cluster_writes_failed" = &written.failed;
-            /// Writes refused because the call belongs to another node by now.
+            /// Call state writes rejected because another node now owns the call.
             counter "sbc_cluster_writes_fenced" = &written.fenced;
             /// Bytes of replicated call state written.
             counter "sbc_cluster_record_bytes" = &written.bytes;
@@ -700,32 +699,31 @@ impl Source for Replication {
             counter "sbc_cluster_calls_adopted" = taken.adopted;
             /// Calls given to another node.
             counter "sbc_cluster_calls_lost" = taken.lost;
-            /// Calls that a regular comparison found missing in the shards, or no longer owned by
-            /// this node.
+            /// Calls corrected by the periodic consistency check: missing on this node, or no
+            /// longer owned by it.
             counter "sbc_cluster_calls_repaired" = taken.repaired;
             /// Replicated calls whose state could not be read; alert above 0.
             counter "sbc_cluster_records_unreadable" = taken.unreadable;
-            /// Calls that ended at a takeover because no member had their SRTP keys any more,
-            /// as after a stop of the whole cluster.
+            /// Calls ended at a takeover because their SRTP keys were lost, as after a full cluster
+            /// restart.
             counter "sbc_cluster_keys_lost" = taken.keyless;
-            /// Contacts of users written to the log, or deleted there.
+            /// Registration bindings written to or deleted from the cluster.
             counter "sbc_cluster_bindings_written" = &written.bindings;
-            /// Contacts not committed in time; they are written again.
+            /// Bindings not committed in time; the write is retried.
             counter "sbc_cluster_bindings_failed" = &written.bindings_failed;
-            /// Subscriptions of phones written to the log, or deleted there.
+            /// Subscriptions written to or deleted from the cluster.
             counter "sbc_cluster_subscriptions_written" = &written.subscriptions;
-            /// Subscriptions not committed in time. They end with their node, unless the phone renews
-            /// them before.
+            /// Subscriptions not committed in time. Until refreshed, they do not survive a node
+            /// failure.
             counter "sbc_cluster_subscriptions_failed" = &written.subscriptions_failed;
-            /// Users whose contacts another node changed, and which a shard of this node then took
-            /// over.
+            /// Users whose bindings this node updated after another node changed them.
             counter "sbc_cluster_bindings_followed" = &self.followed.users;
-            /// Contacts that could not be used: they are of a later release, or of an interface
-            /// that this node lacks.
+            /// Replicated bindings that are unusable here: from a newer release, or on an unknown
+            /// interface.
             counter "sbc_cluster_bindings_unreadable" = &self.followed.unreadable;
-            /// Changes of this node's shares of limits in the log, users' calls among them.
+            /// Updates of this node's share of cluster-wide limits.
             counter "sbc_cluster_shares_written" = &self.shared.written;
-            /// Changes of this node's shares of limits that were not committed in time.
+            /// Updates of this node's share of cluster-wide limits that were not committed in time.
             counter "sbc_cluster_shares_failed" = &self.shared.failed;
             /// SIP messages passed on to the node that owns their dialog, transaction or
             /// connection.
@@ -734,32 +732,30 @@ impl Source for Replication {
             counter "sbc_cluster_relayed_in" = &self.linked.received;
             /// SIP messages lost between nodes: not connected, queue full, unreadable.
             counter "sbc_cluster_relay_failures" = &self.linked.failed;
-            /// Bans in force in the cluster.
+            /// Active bans, cluster-wide.
             gauge "sbc_cluster_bans" = self.handle.read(|tables| tables.bans().count());
-            /// Bans and their ends written by this node.
+            /// Bans and unbans that this node wrote to the cluster.
             counter "sbc_cluster_bans_proposed" = &bans.written;
             /// Bans that were not committed in time, or found the table full.
             counter "sbc_cluster_bans_failed" = &bans.failed;
-            /// Bans not proposed or not passed on because they hit a trusted network.
+            /// Bans not replicated or applied because they cover a trusted network.
             counter "sbc_cluster_bans_trusted" = &bans.trusted;
-            /// Small records, such as subscriptions, users, stored messages and lists of connections.
+            /// Small replicated items, such as subscriptions, users and stored messages.
             gauge "sbc_cluster_items" = self.handle.read(|tables| tables.len(sbc_cluster::Table::Items));
-            /// Such records written and deleted by this node.
+            /// Small replicated items that this node wrote or deleted.
             counter "sbc_cluster_items_written" = &self.items.stats().written;
-            /// Such records that were not written in time, or found the table full.
+            /// Small replicated items not written in time, or rejected by a full table.
             counter "sbc_cluster_items_failed" = &self.items.stats().failed;
-            /// Floating addresses taken.
+            /// Virtual IPs claimed.
             counter "sbc_cluster_addresses_taken" = taken.addresses_taken;
-            /// Floating addresses given up.
+            /// Virtual IPs released.
             counter "sbc_cluster_addresses_released" = taken.addresses_released;
-            /// 1 while a device of a floating address has no carrier: the other nodes then have its
-            /// calls and addresses.
+            /// 1 while a virtual IP's network device has no link. Other nodes then take over.
             gauge "sbc_cluster_link_lost" = taken.is_link_lost;
-            /// Floating addresses that could not be taken, refreshed or given up; alert above 0.
+            /// Failures to claim, refresh or release a virtual IP; alert above 0.
             counter "sbc_cluster_address_errors" = taken.address_errors;
-            /// Floating addresses kept or taken although the last confirmation of the lease was not
-            /// fresh. Should the node hang at that moment, its kernel might keep them a little
-            /// longer than the handover. If this keeps rising, raise `handover`.
+            /// Virtual IPs claimed or refreshed on a late lease renewal. A node that hangs then
+            /// could keep the address beyond `handover`. If this keeps rising, raise `handover`.
             counter "sbc_cluster_address_late" = taken.address_late;
         }
     }

@@ -28,17 +28,17 @@ impl Stats {
             gauge "sbc_bot_connections" {trunk} = &self.open;
             /// WebSockets that were opened.
             counter "sbc_bot_connects" {trunk} = &self.connected;
-            /// Attempts to open one that failed, or that the bot closed before it had taken the call.
+            /// WebSocket connections that failed, or that the bot closed before accepting the call.
             counter "sbc_bot_connect_failures" {trunk} = &self.failed;
             /// WebSockets that ended during their call, other than by the bot's hang-up.
             counter "sbc_bot_connections_lost" {trunk} = &self.lost;
             /// Messages of the bot that were not understood.
             counter "sbc_bot_ignored_messages" {trunk} = &self.ignored;
-            /// Messages of the bot that found its queue full.
+            /// Bot messages dropped because the queue was full.
             counter "sbc_bot_overflowed_messages" {trunk} = &self.not_played;
             /// Frames of 20 ms that were dropped because the bot did not read.
             counter "sbc_bot_unsent_frames" {trunk} = &self.not_sent;
-            /// Documents of TwiML that failed, and verbs that were skipped.
+            /// TwiML documents that failed, and verbs that were skipped.
             counter "sbc_bot_script_faults" {trunk} = &self.script_faults;
             /// Callbacks that did not reach the bot.
             counter "sbc_bot_callback_failures" {trunk} = &self.callbacks_failed;

@@ -184,7 +184,7 @@ impl Source for Msrp {
             [("relayed", &self.counts.relayed), ("refused", &self.counts.refused)]
         {
             samples! { out;
-                /// MSRP requests and responses of peers.
+                /// MSRP requests and responses received.
                 counter "sbc_msrp_chunks" {result} = count;
             }
         }

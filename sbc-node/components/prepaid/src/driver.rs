@@ -312,8 +312,8 @@ impl Source for Prepaid {
             }
         }
         samples! { out;
-            /// Times that a prepaid call or text may have been [charged wrongly](charging-rules.md#charges-in-doubt).
-            /// The log names each.
+            /// Prepaid calls or SMS that may have been
+            /// [charged wrongly](charging-rules.md#charges-in-doubt). Each is logged.
             counter "sbc_credit_doubts" = &self.unsettled;
             /// Credit sessions of prepaid calls on this node.
             gauge "sbc_credit_sessions" = self.charger.lock().sessions();

@@ -169,19 +169,19 @@ impl Source for Sms {
                 results.into_iter().zip([submitted, delivered, failed, received, dropped])
             {
                 samples! { out;
-                    /// Short messages: `submitted` to the centre, and there `delivered` or `failed`; from
-                    /// it, with receipts, `received` by a user or `dropped`.
+                    /// SMS by result. Outbound: `submitted` to the SMSC, `delivered` or `failed`.
+                    /// Inbound, including receipts: `received` or `dropped`.
                     counter "sbc_sms_messages" {trunk, result} = count;
                 }
             }
             for (direction, waiting) in [("out", status.waiting_out), ("in", status.waiting_in)] {
                 samples! { out;
-                    /// Short messages of the whole cluster that wait for the centre, or for their user.
+                    /// SMS queued for the SMSC or for a user, cluster-wide.
                     gauge "sbc_sms_waiting" {trunk, direction} = waiting;
                 }
             }
             samples! { out;
-                /// 1 on the node that is bound to the message centre.
+                /// 1 on the node that is bound to the SMSC.
                 gauge "sbc_sms_bound" {trunk} = usize::from(status.is_bound);
             }
         }

@@ -135,19 +135,21 @@ impl Source for Xmpp {
             for (to, results) in [("xmpp", counts.to_xmpp), ("sip", counts.to_sip)] {
                 for (result, count) in [("passed", results.passed), ("failed", results.failed)] {
                     samples! { out;
-                        /// Messages to `xmpp` and to `sip` that have `passed` the gateway, or have `failed`.
+                        /// Messages through the XMPP gateway, towards `xmpp` or `sip`: `passed` or
+                        /// `failed`.
                         counter "sbc_xmpp_messages" {trunk, to, result} = count;
                     }
                 }
             }
             for (of, count) in [("sip", watchers), ("xmpp", subscribers)] {
                 samples! { out;
-                    /// Subscriptions of the whole cluster by which users of `sip` or `xmpp` watch the other side.
+                    /// Presence subscriptions across the XMPP gateway, cluster-wide, by the
+                    /// watcher's side: `sip` or `xmpp`.
                     gauge "sbc_xmpp_subscriptions" {trunk, of} = count;
                 }
             }
             samples! { out;
-                /// Stanzas that the gateway has refused: for their domain, their address, their size or a limit.
+                /// Stanzas rejected because of their domain, address or size, or a limit.
                 counter "sbc_xmpp_stanzas_refused" {trunk} = counts.refused;
                 /// 1 on the node that is connected to the XMPP server.
                 gauge "sbc_xmpp_connected" {trunk} = usize::from(is_connected);

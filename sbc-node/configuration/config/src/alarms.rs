@@ -11,21 +11,21 @@ use crate::value::Span;
 
 /// `[trunk.alarms]`
 ///
-/// The thresholds of the [alarms about its calls](metrics.md#alarms-about-calls).
+/// Thresholds of the trunk's [call quality alarms](metrics.md#alarms-about-calls).
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct RawAlarms {
-    /// Fewer failed calls than this among the last 40, or fewer with bad audio, are not an alarm.
-    /// Default: `10`.
+    /// Minimum number of failed or bad-audio calls, among the last 40, for an alarm. Default: `10`.
     bad_calls: Option<Spanned<u32>>,
-    /// They also have to be this percentage of the calls. The alarm ends at half of it. Default: `50`.
+    /// Minimum percentage of failed or bad-audio calls. The alarm clears at half this value.
+    /// Default: `50`.
     bad_percent: Option<Spanned<u32>>,
-    /// This many calls in a row that reach nobody are an alarm; 40 at most. Default: `30`.
+    /// Consecutive calls that reach nobody before an alarm is raised; 40 at most. Default: `30`.
     fruitless_calls: Option<Spanned<u32>>,
-    /// The ASR has fallen if it is below this percentage of the usual one, from 10 to 90. The alarm
-    /// ends halfway between this and 100. Default: `50`.
+    /// Raises an alarm when the ASR falls below this percentage of its usual value; 10 to 90.
+    /// Default: `50`.
     asr_percent: Option<Spanned<u32>>,
-    /// The time for which a threshold has to be passed before its alarm begins. Default: `"10s"`.
+    /// Time that a threshold must stay exceeded before the alarm is raised. Default: `"10s"`.
     after: Option<Span>,
 }
 

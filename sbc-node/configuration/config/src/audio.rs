@@ -33,12 +33,12 @@ type AnnounceText = BTreeMap<String, Spanned<String>>;
 
 /// `[[sound]]`
 ///
-/// An audio file or tone for `announce`, `ringback`, `hold-music` and applications; see
+/// A prompt, tone or music for `announce`, `ringback`, `hold-music` and applications; see
 /// [announcements.md](announcements.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SoundText {
-    /// Its name.
+    /// Name by which other settings refer to it.
     name: Spanned<String>,
     /// A WAV file, or a raw one such as `.ulaw`, `.alaw` and `.sln`. A reload reads it again. Default: none.
     file: Option<Spanned<PathBuf>>,

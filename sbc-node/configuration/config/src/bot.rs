@@ -26,70 +26,75 @@ const PASSWORD_BYTES_MIN: usize = 16;
 
 /// `[trunk.bot]`
 ///
-/// The trunk leads to a WebSocket server ([bots.md](bots.md)). It then has no `interface` and no `peers`.
+/// Connects the trunk to a voice bot by WebSocket ([bots.md](bots.md)), instead of `interface` and
+/// `peers`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Bot {
     /// `"wss://HOST/PATH"`, or `ws://…` without TLS. Path and query may have
-    /// [placeholders](bot-protocol.md#parameters-and-headers). A bot has either this or `webhook`.
+    /// [placeholders](bot-protocol.md#parameters-and-headers). Set either this or `webhook`.
     url: Option<Spanned<UrlText>>,
     /// `"https://HOST/PATH"`, or `http://…`, which returns the [TwiML](bot-webhook.md) of each call.
     webhook: Option<Spanned<UrlText>>,
     /// `"POST"` or `"GET"`. Default: `"POST"`.
     #[serde(default)]
     webhook_method: HttpMethod,
-    /// Longest time for a document of TwiML, for speech, and for a callback. Default: `"15s"`.
+    /// Timeout for fetching TwiML, for speech synthesis and for status callbacks. Default: `"15s"`.
     webhook_timeout: Option<Spanned<Span>>,
-    /// A URL that learns the end of each call, except those that the Calls resource creates. Default: none.
+    /// URL that is notified when a call ends, unless the Calls resource created the call. Default:
+    /// none.
     status_callback: Option<Spanned<UrlText>>,
-    /// Further [hosts](bot-webhook.md#hosts) that TwiML and the Calls resource may name: `"cdn.example.net"`,
-    /// `"*.example.net"` or `"10.0.0.7:8765"`. Default: only the hosts and ports of the URLs above.
+    /// Additional [hosts](bot-webhook.md#hosts) that TwiML and the Calls resource may use:
+    /// `"cdn.example.net"`, `"*.example.net"` or `"10.0.0.7:8765"`. Default: only the hosts and
+    /// ports of the URLs above.
     #[serde(default)]
     hosts: Vec<Spanned<String>>,
     /// `"twilio"` for Twilio's Media Streams, at 8 kHz; `"vonage"` for Vonage's WebSockets.
     /// Default: `"twilio"`.
     #[serde(default)]
     protocol: BotProtocol,
-    /// With `"vonage"`: 8000, 16000 or 24000 samples a second. Default: `16000`.
+    /// Sample rate for `"vonage"`: 8000, 16000 or 24000. Default: `16000`.
     sample_rate: Option<Spanned<u32>>,
-    /// The sides that a listener gets: `"inbound"` is the caller, `"outbound"` the callee. Default: `"both"`.
+    /// The audio that a listening bot receives: `"inbound"` (caller) or `"outbound"` (callee).
+    /// Default: `"both"`.
     #[serde(default)]
     tracks: Tracks,
-    /// `"AC"` and 32 hexadecimal digits. With it, `accountSid` and `callSid` have Twilio's form. With `secret`
-    /// too, it opens the [Calls resource](bot-webhook.md#the-calls-resource). Default: they are
-    /// the trunk's name and the call's id.
+    /// `"AC"` and 32 hexadecimal digits. Gives `accountSid` and `callSid` Twilio's format. Together
+    /// with `secret`, enables the [Calls resource](bot-webhook.md#the-calls-resource). Default: the
+    /// trunk name and call ID are sent.
     account_sid: Option<Spanned<String>>,
-    /// The domain of the [tenant](tenants.md) that the bot belongs to. Its calls and transfers reach users, and
-    /// obey routes with `tenant`, like those of that tenant's phones. Default: its calls reach all tenants.
+    /// Domain of the bot's [tenant](tenants.md). The bot's calls and transfers are routed as if a
+    /// phone of that tenant made them. Default: the bot can call all tenants.
     pub(super) tenant: Option<Spanned<String>>,
-    /// The caller IDs that the bot's own calls may present, spelt as the bot sends them: `"+4930555200"`,
-    /// `"500"`, or a block such as `"+49305552*"`. Default: none with `tenant`, otherwise any.
+    /// Caller IDs that the bot may present, exactly as it sends them: `"+4930555200"`, or a range
+    /// such as `"+49305552*"`. Default: none with `tenant`, otherwise any.
     pub(super) numbers: Option<Vec<Spanned<String>>>,
     /// Names and values for `customParameters` of each call. Default: none.
     #[serde(default)]
     parameters: BTreeMap<String, Spanned<HeaderText>>,
-    /// Headers of the request that opens the WebSocket. Default: none.
+    /// HTTP headers for the WebSocket handshake. Default: none.
     #[serde(default)]
     headers: BTreeMap<String, Spanned<HeaderText>>,
-    /// PEM file of authorities for its certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies the bot. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs each request in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
     secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`. Default: none.
     token: Option<Spanned<SecretText>>,
-    /// Longest time to open the WebSocket; then the call goes to the next target. Default: `"3s"`.
+    /// Timeout for opening the WebSocket; the call then fails over. Default: `"3s"`.
     timeout: Option<Spanned<Span>>,
-    /// Whether a lost connection is [opened again](bot-protocol.md#reconnection), for a bot that knows `resumed`.
-    /// Default: `true` with `on-loss`, otherwise `false`.
+    /// [Reconnects](bot-protocol.md#reconnection) after a lost connection. The bot must support
+    /// `resumed`. Default: `true` with `on-loss`, otherwise `false`.
     reconnect: Option<bool>,
-    /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
-    /// Default: the call ends.
+    /// Number to which the caller is transferred if the connection to the bot is lost. Default: the
+    /// call ends.
     on_loss: Option<Spanned<String>>,
     /// The `[[sound]]` that a caller hears during a [warm transfer](bot-transfers.md#warm-transfers).
     /// Default: a simple tune.
     music: Option<Spanned<String>>,
-    /// Tells the bot whether a person or an [answering machine](bot-transfers.md#answering-machines) has taken
-    /// its call. Default: `false`.
+    /// Tells the bot whether a person or an
+    /// [answering machine](bot-transfers.md#answering-machines) answered its call. Default:
+    /// `false`.
     #[serde(default)]
     detect_machines: bool,
 }

@@ -16,29 +16,29 @@ use super::{lookup, raw, services};
 
 /// `[cluster.cloud]`
 ///
-/// A public cloud ignores ARP, so the holder of a floating address asks the cloud for it; see
+/// Public clouds ignore ARP, so nodes move a virtual IP through the cloud provider; see
 /// [cloud.md](cloud.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Cloud {
-    /// `"aws"`: secondary addresses or routes in EC2; `"probe"`: a load balancer that passes packets
-    /// through; `"http"`: a service of the operator.
+    /// `"aws"`: EC2 secondary addresses or routes; `"probe"`: health checks of a pass-through load
+    /// balancer; `"http"`: your own service.
     provider: Spanned<Kind>,
-    /// `aws`: the region, such as `"eu-central-1"`. Default: that of the instance.
+    /// `aws`: the region, such as `"eu-central-1"`. Default: the instance's region.
     region: Option<Spanned<String>>,
     /// `aws`: URL of the API. Default: `"https://ec2.REGION.amazonaws.com"`.
     endpoint: Option<Spanned<UrlText>>,
     /// `aws`: URL of the instance's metadata service. Default: `"http://169.254.169.254"`.
     metadata: Option<Spanned<UrlText>>,
-    /// `probe`: `"ADDR:PORT"` at which the load balancer asks for `/groups/N`.
+    /// `probe`: `"ADDR:PORT"` for the load balancer's health checks of `/groups/N`.
     listen: Option<Spanned<SocketAddr>>,
-    /// `http`: `"https://HOST/PATH"` of the service, which gets JSON documents by POST.
+    /// `http`: `"https://HOST/PATH"` of your service, which receives JSON by POST.
     url: Option<Spanned<UrlText>>,
     /// `http`: signs each request ([applications.md](applications.md#signatures)).
     secret: Option<Spanned<SecretText>>,
     /// `http`: sent as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
-    /// PEM file of authorities for the certificate of `url` or `endpoint`. Default: the system's.
+    /// CA bundle (PEM) that verifies `url` or `endpoint`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
 }
 

@@ -15,13 +15,12 @@ use super::secret::{SecretText, UrlText};
 
 /// `[console]`
 ///
-/// Web pages about the whole cluster ([console.md](console.md)). Any node may serve them. They show
-/// the past of the nodes that keep `[history]`, which this section turns on.
+/// The web console for the whole cluster ([console.md](console.md)). Any node can serve it. This
+/// section also enables `[history]`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Console {
-    /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
-    /// `certificate` and `key`, or `certificate-name`.
+    /// `"ADDR:PORT"`. A non-loopback address needs `certificate` and `key`, or `certificate-name`.
     listen: Spanned<SocketAddr>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
@@ -32,11 +31,11 @@ pub(super) struct Console {
     /// The URL of the console behind a proxy, such as `"https://sbc.example.net"` or
     /// `"https://example.net/sbc"`. Default: the `Host` of each request.
     url: Option<Spanned<UrlText>>,
-    /// The file of accounts, which `sbc-node account add` writes. A change needs no reload. A cluster
-    /// may have further [accounts](console.md#accounts-and-roles-rbac). Default: none.
+    /// The accounts file that `sbc-node account add` writes. Changes need no reload. A cluster can
+    /// also store [accounts](console.md#accounts-and-roles-rbac) itself. Default: none.
     accounts: Option<PathBuf>,
-    /// The [fleet's file](fleet.md#managing-all-cells). With it, the console shows all cells. A change
-    /// needs no reload. Default: none.
+    /// The [fleet file](fleet.md#managing-all-cells), to show all site clusters. Changes need no
+    /// reload. Default: none.
     fleet: Option<PathBuf>,
     /// Single sign-on, beside or instead of `accounts`.
     oidc: Option<Spanned<Oidc>>,
@@ -44,22 +43,22 @@ pub(super) struct Console {
 
 /// `[console.oidc]`
 ///
-/// Single sign-on by OpenID Connect. The provider must accept `/login/sso/done` of the console as
-/// redirect URI. People get the highest role among their groups, and are refused without one.
+/// Single sign-on with OpenID Connect. Register the console's `/login/sso/done` as redirect URI. A
+/// person receives the highest role of their groups, and cannot log in without a role.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Oidc {
-    /// The provider's address, without `/.well-known/openid-configuration`.
+    /// The issuer URL, without `/.well-known/openid-configuration`.
     issuer: Spanned<UrlText>,
-    /// The name of the console at the provider.
+    /// The OAuth client ID.
     client_id: String,
-    /// Its secret there; `${file:…}` keeps it out of this file. A public client has none.
+    /// The OAuth client secret. Omit it for a public client.
     client_secret: Option<SecretText>,
     /// The scopes to ask for besides `openid`. Default: `["profile", "email"]`.
     scopes: Option<Vec<String>>,
     /// The claim that lists a person's groups. Default: `"groups"`.
     groups_claim: Option<String>,
-    /// PEM file with the authorities of the provider's certificate. Default: those of the system.
+    /// CA bundle (PEM) that verifies the provider. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// The name of the provider on the login page. Default: `"single sign-on"`.
     label: Option<String>,
@@ -72,7 +71,8 @@ struct Oidc {
     /// Groups that may also check and reload the configuration, and erase numbers.
     #[serde(default)]
     administer: Vec<String>,
-    /// Groups that may play and download recordings. No role includes this, and it gives no role.
+    /// Groups that may play and download recordings. No role includes this permission; members
+    /// still need a role.
     #[serde(default)]
     recordings: Vec<String>,
 }

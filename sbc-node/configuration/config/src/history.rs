@@ -12,28 +12,28 @@ const DEFAULT_DIRECTORY: &str = "/var/lib/sbc/history";
 
 /// `[history]`
 ///
-/// Ended calls with their messages, alarms, changes of registrations, and what operators did in the
-/// console. A node keeps history if its file has this section or `[console]`. Calls never wait for it.
+/// Stores ended calls with their SIP messages, alarms, registration changes and the audit log.
+/// `[console]` also enables the history.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct History {
-    /// Holds a file for each day. Without `file` in `[cdr]`, the latest CDRs are kept here too.
-    /// Default: `history` beside the file of `[cdr]`, or else `/var/lib/sbc/history`.
+    /// Directory with one file per day. Without `cdr.file`, it also holds the latest CDRs. Default:
+    /// `history` beside `cdr.file`, or else `/var/lib/sbc/history`.
     directory: Option<PathBuf>,
-    /// Days that are kept, 1 to 3,650. Default: `30`.
+    /// Retention in days, 1 to 3,650. Default: `30`.
     days: Option<Spanned<u32>>,
     /// Above this size the oldest days are removed early; at least 16 MiB. Default: `10737418240`.
     max_bytes: Option<Spanned<u64>>,
-    /// Above this many calls a second, all failed calls and a share of the others can be searched.
-    /// Totals always count all calls. 0 for no limit. Default: `500`.
+    /// Calls per second above which only a sample of the successful calls is stored. Failed calls
+    /// and totals stay complete. 0 for no limit. Default: `500`.
     rate: Option<u32>,
-    /// Nodes of a cluster that have each call, 1 to 5. With 1, a node's past is gone with it. Default: `2`.
+    /// Number of nodes that store each call, 1 to 5. With 1, losing a node loses its history.
+    /// Default: `2`.
     copies: Option<Spanned<usize>>,
-    /// The share of good calls whose messages are kept, 0 to 1. Those of failed and bad calls always
-    /// are. Default: `0.01`.
+    /// Fraction of good calls whose SIP messages are stored, 0 to 1. Messages of failed and bad
+    /// calls are always stored. Default: `0.01`.
     ladders: Option<Spanned<f64>>,
-    /// `false` keeps no messages at all, and saves the signalling threads the work of reporting them.
-    /// Default: `true`.
+    /// `false` stores no SIP messages, which saves CPU. Default: `true`.
     messages: Option<bool>,
 }
 

@@ -146,26 +146,25 @@ pub struct MsrpConfig {
 pub(super) struct Diameter {
     /// `"HOST:PORT"` of up to 8 servers or agents. A request goes to the first that is connected.
     peers: Spanned<Vec<Spanned<String>>>,
-    /// The SBC's realm.
+    /// The SBC's Origin-Realm.
     origin_realm: Spanned<String>,
-    /// The name of a node, in which `{node}` stands for `node.name`. Default: `"{node}-ro."` for `[prepaid]`
-    /// and `"{node}-rf."` for a sink, followed by `origin-realm`.
+    /// Origin-Host; `{node}` stands for `node.name`. Default: `"{node}-ro."` for `[prepaid]` and
+    /// `"{node}-rf."` for a sink, followed by `origin-realm`.
     origin_host: Option<Spanned<String>>,
-    /// The realm of the server. Default: `origin-realm`.
+    /// Destination-Realm. Default: `origin-realm`.
     destination_realm: Option<Spanned<String>>,
     /// Service-Context-Id. Default: `"32260@3gpp.org"`.
     service_context: Option<String>,
-    /// After this time an answer is [slow](charging-rules.md#slow-and-lost-answers). It is still taken for ten
-    /// times as long. Default: `"3s"`.
+    /// Time after which an answer counts as [slow](charging-rules.md#slow-and-lost-answers). Late
+    /// answers are accepted for ten times as long. Default: `"3s"`.
     timeout: Option<Spanned<Span>>,
-    /// The connections begin with TLS, usually at port 5868. A peer's certificate must name its HOST. Default:
+    /// Connects with TLS, usually on port 5868. A peer's certificate must match its HOST. Default:
     /// `false`.
     #[serde(default)]
     tls: bool,
-    /// PEM file of authorities for the peers' certificates. Default: the system's.
+    /// CA bundle (PEM) that verifies the peers. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// PEM file with the node's certificate and its chain, for peers that ask for one. Each new connection reads
-    /// it again. Default: none.
+    /// Client certificate and chain (PEM), reread for each connection. Default: none.
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
     key: Option<Spanned<PathBuf>>,
@@ -173,23 +172,23 @@ pub(super) struct Diameter {
 
 /// `[prepaid]`
 ///
-/// The online charging system that gives the calls of `prepaid` trunks their credit, by
+/// The online charging system (OCS) that grants credit to calls of `prepaid` trunks, over
 /// [Diameter Ro](charging.md#prepaid-calls-ro).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Prepaid {
     /// Its peers.
     diameter: Spanned<Diameter>,
-    /// The time that each request asks for. Default: `"60s"`.
+    /// Call time requested in each credit request. Default: `"60s"`.
     quota: Option<Spanned<Span>>,
     /// Sent as Rating-Group. Default: none.
     rating_group: Option<u32>,
-    /// If it does not answer, `"terminate"` refuses new calls with 503 and ends others when their credit is
-    /// used up. `"continue"` lets both go on. The server's Credit-Control-Failure-Handling replaces it for a
-    /// session. Default: `"terminate"`.
+    /// If the OCS does not answer, `"terminate"` rejects new calls with 503 and ends established
+    /// calls when their credit runs out; `"continue"` allows both. The server's
+    /// Credit-Control-Failure-Handling overrides this. Default: `"terminate"`.
     #[serde(default)]
     on_failure: OnFailure,
-    /// An [SMS](charging-rules.md#texts) of a `prepaid` trunk needs credit too. Default: `true`.
+    /// Also charges for [SMS](charging-rules.md#texts) from `prepaid` trunks. Default: `true`.
     texts: Option<bool>,
     /// Sent as Rating-Group for an SMS. Default: none.
     text_rating_group: Option<u32>,
@@ -197,7 +196,7 @@ pub(super) struct Prepaid {
 
 /// `[trunk.smpp]`
 ///
-/// The trunk leads to a message centre by SMPP 3.4 ([sms.md](sms.md)). It then has no `interface` and no
+/// Connects the trunk to an SMSC over SMPP 3.4 ([sms.md](sms.md)), instead of `interface` and
 /// `peers`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -207,44 +206,46 @@ pub(super) struct Smpp {
     /// The connection uses TLS. Default: `false`.
     #[serde(default)]
     tls: bool,
-    /// PEM file of authorities for its certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies the SMSC. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Up to 64 characters. Many centres take only 15.
+    /// Up to 64 characters. Many SMSCs accept only 15.
     system_id: Spanned<String>,
-    /// Up to 64 characters. Many centres take only 8.
+    /// Up to 64 characters. Many SMSCs accept only 8.
     password: Spanned<SecretText>,
     /// Up to 12 characters. Default: `""`.
     system_type: Option<Spanned<String>>,
-    /// The receipts that the sender of a plain text gets: `"off"`, `"failures"` or `"all"`. Default:
-    /// `"failures"`.
+    /// Delivery receipts for senders of plain-text messages: `"off"`, `"failures"` or `"all"`.
+    /// Default: `"failures"`.
     #[serde(default)]
     receipts: Receipts,
-    /// `"transceiver"`; `"separate"` for a transmitter and a receiver on two connections; or `"transmitter"`,
-    /// which gets neither texts nor receipts. Default: `"transceiver"`.
+    /// `"transceiver"`; `"separate"` (a transmitter and a receiver connection); or `"transmitter"`,
+    /// which receives no SMS or receipts. Default: `"transceiver"`.
     #[serde(default)]
     bind: BindMode,
-    /// The centre's default [alphabet](sms-rules.md#alphabets): `"gsm"`, `"latin1"` or `"ascii"`. Default: `"gsm"`.
+    /// The SMSC's default [alphabet](sms-rules.md#alphabets): `"gsm"`, `"latin1"` or `"ascii"`.
+    /// Default: `"gsm"`.
     #[serde(default)]
     alphabet: Alphabet,
-    /// The short messages that may wait for their response, from 1 to 100. Default: `8`.
+    /// Maximum unacknowledged short messages, 1 to 100. Default: `8`.
     window: Option<Spanned<usize>>,
-    /// The short messages that leave in a second, from 0.01 to 10000. Further ones wait. Default: no limit.
+    /// Short messages sent per second, 0.01 to 10000. The excess is queued. Default: no limit.
     rate: Option<Spanned<f64>>,
-    /// The wait for the [response](sms-rules.md#responses-of-the-centre) to a short message, up to an hour.
+    /// Timeout for the SMSC's [response](sms-rules.md#responses-of-the-centre), up to an hour.
     /// Default: `"60s"`.
     response_timeout: Option<Spanned<Span>>,
-    /// The time in which a text must arrive, up to three days. The centre gets the rest of it as
-    /// `validity_period`. Default: 24 hours in the SBC, and then the centre's own time.
+    /// Time allowed for delivering an SMS, up to three days. The remaining time is sent as
+    /// `validity_period`. Default: 24 hours in the SBC, then the SMSC's default.
     validity: Option<Spanned<Span>>,
-    /// The type of number of a sender, from 0 to 6. A name always has 5. Default: 1 for a number with `+`, else 0.
+    /// The sender's type of number, 0 to 6. Alphanumeric senders always use 5. Default: 1 for a
+    /// number with `+`, else 0.
     source_ton: Option<Spanned<u8>>,
-    /// The numbering plan of a sender, from 0 to 18. A name always has 0. Default: `1`.
+    /// The sender's numbering plan, 0 to 18. Alphanumeric senders always use 0. Default: `1`.
     source_npi: Option<Spanned<u8>>,
     /// The type of number of a recipient. Default: as for `source-ton`.
     destination_ton: Option<Spanned<u8>>,
     /// The numbering plan of a recipient. Default: `1`.
     destination_npi: Option<Spanned<u8>>,
-    /// The short messages that one user or trunk may send in 24 hours, through one node. Default: no limit.
+    /// Maximum short messages from one user or trunk in 24 hours, per node. Default: no limit.
     max_per_day: Option<u32>,
 }
 
@@ -254,9 +255,9 @@ pub(super) struct Smpp {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Msrp {
-    /// Bytes of the largest message, from 1024 to 16777216. Default: `1048576`.
+    /// Maximum message size in bytes, 1024 to 16777216. Default: `1048576`.
     max_size: Option<Spanned<usize>>,
-    /// Calls with MSRP on one node. Default: `1000`.
+    /// Maximum MSRP calls per node. Default: `1000`.
     max_calls: Option<Spanned<usize>>,
 }
 

@@ -22,90 +22,85 @@ use sbc_sql::DatabaseConfig;
 
 /// `[registrar.sql]`
 ///
-/// [Users in PostgreSQL, MySQL or MariaDB](users.md#users-in-a-database), looked up if neither the
-/// configuration nor `users-file` has them. A change of `database`, `ca`, `query`, `connections` or
-/// `wait` needs a restart. Phones are challenged as usual. If the database does not answer in time,
-/// its users get `unavailable`; nobody else is affected.
+/// Looks up [users in PostgreSQL, MySQL or MariaDB](users.md#users-in-a-database) if they are not
+/// in the configuration or `users-file`. Changing `database`, `ca`, `query`, `connections` or
+/// `wait` needs a restart.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SqlText {
     /// The [address](databases.md#addresses): a `mysql://`, `mariadb://` or `postgresql://` URL, or
-    /// a connection string of PostgreSQL; `${file:…}` keeps it out of this file. `sslmode=require`
-    /// uses TLS and verifies the server's certificate, its name included. Without it there is no
-    /// TLS.
+    /// a PostgreSQL connection string. `sslmode=require` enables TLS and verifies the server's
+    /// certificate and name. Otherwise the connection is unencrypted.
     database: Spanned<SecretText>,
-    /// PEM file of authorities for `sslmode=require`. Default: the system's.
+    /// CA bundle (PEM) for `sslmode=require`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Has `$1` for the name and, if wanted, `$2` for the realm. It returns a row with the columns
-    /// `ha1_md5` and `ha1_sha256`, or with those of `subscriber`, and, if wanted, `addresses`
-    /// (`user@domain`, separated by commas; by default the name at every domain) and `caller_id` (as
-    /// `caller-id` of `[[user]]`). Aliases are not looked up. Default: the user's row in the table
-    /// `subscriber` of Kamailio or OpenSIPS.
+    /// SQL query; `$1` is the user name, and the optional `$2` the realm. It must return `ha1_md5`
+    /// and `ha1_sha256`, or the columns of `subscriber`. Optional columns are `addresses`
+    /// (comma-separated `user@domain`) and `caller_id`, as in `[[user]]`. Aliases are not looked
+    /// up. Default: reads the `subscriber` table of Kamailio or OpenSIPS.
     query: Option<String>,
-    /// Maximum number, 1 to 64. Default: `4`.
+    /// Maximum connections, 1 to 64. Default: `4`.
     connections: Option<Spanned<usize>>,
-    /// Longest time for connecting and the answer together. Default: `"1s"`.
+    /// Timeout for connecting and querying together. Default: `"1s"`.
     wait: Option<Spanned<Span>>,
-    /// The time for which a user is cached. A new password takes effect after this time at the
-    /// latest. Default: `"60s"`.
+    /// Cache time for a user. A password change can take this long to apply. Default: `"60s"`.
     keep: Option<Spanned<Span>>,
-    /// The time for which an unknown user is cached. Default: `"10s"`.
+    /// Cache time for an unknown user. Default: `"10s"`.
     keep_unknown: Option<Spanned<Span>>,
-    /// Users that the node caches; the oldest goes first. Default: `100000`.
+    /// Maximum cached users; the oldest is evicted. Default: `100000`.
     max_users: Option<Spanned<usize>>,
-    /// Requests that may wait; further ones get `unavailable` at once. Default: `1000`.
+    /// Maximum queued requests; the excess is rejected with the `unavailable` status. Default:
+    /// `1000`.
     max_waiting: Option<Spanned<usize>>,
-    /// Answer while the database does not respond: 503 with Retry-After, or 480. Default: `503`.
+    /// SIP status while the database is unreachable: 503 with Retry-After, or 480. Default: `503`.
     unavailable: Option<Spanned<u16>>,
 }
 
 /// `[registrar.radius]`
 ///
-/// RADIUS servers check the credentials (RFC 5090) of users that neither the configuration nor
-/// `users-file` has. This cannot be combined with `[registrar.sql]`. Other servers or secrets
-/// need a restart. Nothing is cached, so a changed password takes effect at once.
+/// Authenticates users over RADIUS (RFC 5090) if they are not in the configuration or `users-file`.
+/// Nothing is cached. Cannot be combined with `[registrar.sql]`. Changing servers or secrets needs
+/// a restart.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RadiusText {
-    /// `{ address = "ADDR:PORT", secret = "…" }`, 1 to 8, tried in this order; `${file:…}`
-    /// keeps secrets out of this file.
+    /// `{ address = "ADDR:PORT", secret = "…" }`, 1 to 8, tried in order.
     servers: Vec<Spanned<ServerText>>,
     /// `"rfc5090"`: one attribute for each value (103 to 122); `"sterman"`: Digest-Response and
     /// Digest-Attributes (206, 207), as FreeRADIUS 3, OpenSIPS and Kamailio use them. Default:
     /// `"rfc5090"`.
     #[serde(default)]
     dialect: Dialect,
-    /// The source of the nonces in challenges. With `"sbc"` the server must accept nonces that it
-    /// has not made. With `"server"` it is queried for each challenge, too (RFC 5090 §2.1), and its
-    /// realm must be that of the registrar. Default: `"sbc"`.
+    /// `"sbc"`: the SBC generates nonces, and the server must accept them. `"server"`: the server
+    /// generates each nonce (RFC 5090
+    /// 2.1), and must use the registrar's realm. Default: `"sbc"`.
     #[serde(default)]
     nonces: NoncesText,
     /// Sent as NAS-Identifier. Default: node's name.
     nas_identifier: Option<Spanned<String>>,
     /// Sent as Service-Type; 15 is a SIP session. Default: `15`.
     service_type: Option<u32>,
-    /// Answers without it are dropped (CVE-2024-3596). FreeRADIUS before 3.2.5 sends it only with
-    /// `update reply { Message-Authenticator := 0x00 }` in `post-auth`, and in rejects only with
-    /// the same lines in `Post-Auth-Type REJECT { … }` there. Without the latter, a wrong password
-    /// gets `unavailable` and guessers are never banned. Default: `true`.
+    /// Drops replies without Message-Authenticator (CVE-2024-3596). FreeRADIUS before 3.2.5 needs
+    /// `update reply { Message-Authenticator := 0x00 }` both in `post-auth` and in its
+    /// `Post-Auth-Type REJECT { … }`. Otherwise a wrong password looks like an outage, and password
+    /// guessers are never banned. Default: `true`.
     #[serde(default = "yes")]
     require_message_authenticator: bool,
-    /// After this time without an answer, the same packet is sent again. `timeout` × `attempts`
-    /// must be longer than the server delays its rejects: FreeRADIUS does so by 1 s
-    /// (`reject_delay`). Default: `"1s"`.
+    /// Retransmission interval. `timeout` × `attempts` must exceed the server's reject delay
+    /// (`reject_delay` in FreeRADIUS: 1 s). Default: `"1s"`.
     timeout: Option<Spanned<Span>>,
-    /// Packets to one server, 1 to 10, before the next one is tried. Default: `2`.
+    /// Transmissions to one server before trying the next, 1 to 10. Default: `2`.
     attempts: Option<Spanned<u32>>,
-    /// Longest time for the whole answer. If it ends while one server is silent, the next question
-    /// goes to another one. Default: `"5s"`.
+    /// Overall timeout for one authentication. Default: `"5s"`.
     wait: Option<Spanned<Span>>,
-    /// The time for which a silent server is tried only after the others. Default: `"30s"`.
+    /// Time for which an unresponsive server is tried last. Default: `"30s"`.
     dead_time: Option<Spanned<Span>>,
-    /// Questions at the same time, 1 to 4096, each with its own socket. Default: `256`.
+    /// Maximum concurrent RADIUS requests, 1 to 4096. Each uses a socket. Default: `256`.
     requests: Option<Spanned<usize>>,
-    /// Requests of phones that may wait; further ones get `unavailable` at once. Default: `1000`.
+    /// Maximum queued requests; the excess is rejected with the `unavailable` status. Default:
+    /// `1000`.
     max_waiting: Option<Spanned<usize>>,
-    /// Answer while no server responds: 503 with Retry-After, or 480. Default: `503`.
+    /// SIP status while no server responds: 503 with Retry-After, or 480. Default: `503`.
     unavailable: Option<Spanned<u16>>,
 }
 

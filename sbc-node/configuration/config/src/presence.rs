@@ -16,41 +16,39 @@ use super::value::{Span, yes};
 
 /// `[presence]`
 ///
-/// The services that the SBC itself provides to the users of its registrar, instead of a PBX behind
-/// it: BLF (`dialog`), presence, MWI, DND and forwarding keys, the `reg` event, and messages to users
-/// who are offline. Without the section, such requests are routed like others.
-/// See [office.md](office.md).
+/// Makes the SBC itself provide BLF (`dialog`), presence, MWI, DND and forwarding buttons, the
+/// `reg` event, and offline messages. Without this section, those requests are routed, for example
+/// to a PBX. See [office.md](office.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Presence {
-    /// Shorter subscriptions and publications get 423. Default: `"60s"`.
+    /// Shorter subscriptions and publications are rejected with 423. Default: `"60s"`.
     min_expires: Option<Spanned<Span>>,
-    /// Longer ones are shortened. Default: `"1h"`.
+    /// Longer expiry times are reduced to this. Default: `"1h"`.
     max_expires: Option<Spanned<Span>>,
-    /// Subscriptions on the node, which also holds those of the rest of its cluster; further ones get
-    /// 503. Default: `1000000`.
+    /// Maximum subscriptions in the cluster; the excess is rejected with 503. Default: `1000000`.
     max_subscriptions: Option<Spanned<usize>>,
-    /// Subscriptions to one user. Default: `200`.
+    /// Maximum subscriptions to one user. Default: `200`.
     max_watchers: Option<Spanned<usize>>,
-    /// New subscriptions per second on the node. Further ones get 503 with a Retry-After that differs
-    /// from phone to phone. Default: `500`.
+    /// New subscriptions per second per node. The excess is rejected with 503 and a varying
+    /// Retry-After. Default: `500`.
     subscriptions_per_second: Option<Spanned<u32>>,
     /// Whether BLF also shows the remote party of a call. Default: `true`.
     #[serde(default = "yes")]
     show_parties: bool,
-    /// Whether users may watch those of other domains. Default: `false`.
+    /// Lets users watch users of other domains. Default: `false`.
     #[serde(default)]
     across_domains: bool,
     /// Largest document that a device may publish. Default: `16384`.
     max_document_bytes: Option<Spanned<usize>>,
-    /// Messages stored for one user who is offline; further ones get 480. 0 stores none. Default:
-    /// `50`.
+    /// Maximum messages stored for an offline user; the excess is rejected with 480. 0 disables
+    /// storage. Default: `50`.
     messages: Option<Spanned<usize>>,
     /// Bytes of the messages stored for one user, up to 60000. Default: `60000`.
     messages_bytes: Option<Spanned<usize>>,
-    /// The time for which a message is stored. Default: `"7d"`.
+    /// Retention time of a stored message. Default: `"7d"`.
     messages_age: Option<Spanned<Span>>,
-    /// Users that a phone watches with one subscription.
+    /// Resource lists.
     #[serde(default)]
     list: Vec<Spanned<List>>,
     /// Lets users decide who sees their presence.
@@ -59,13 +57,13 @@ pub(super) struct Presence {
 
 /// `[presence.rules]`
 ///
-/// With this section, even an empty one, the node applies the [presence rules](xcap.md) that users
-/// store by `[xcap]` at any node of the cluster.
+/// Applies the [presence rules](xcap.md) that users store through `[xcap]`. The section may be
+/// empty.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct PresenceRules {
-    /// The treatment of the watchers of a user that has stored no rules: also `"confirm"`,
-    /// `"polite-block"` or `"block"`. Default: `"allow"`.
+    /// Action for watchers of a user without stored rules; also `"confirm"`, `"polite-block"` or
+    /// `"block"`. Default: `"allow"`.
     #[serde(default)]
     default: DefaultHandling,
 }
@@ -82,13 +80,15 @@ enum DefaultHandling {
 
 /// `[[presence.list]]`
 ///
-/// A list of users with an address of its own (RFC 4662). A phone subscribes to `sip:NAME@DOMAIN`.
+/// A resource list (RFC 4662): a phone watches all members with one subscription to
+/// `sip:NAME@DOMAIN`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct List {
     /// Name of the list, `name` or `name@domain`.
     name: Spanned<String>,
-    /// Its users, `user` or `user@domain`; 200 at most. With `tenants`, they are of the list's own domain.
+    /// Up to 200 users, as `user` or `user@domain`. With `tenants`, all must be in the list's
+    /// domain.
     members: Vec<Spanned<String>>,
 }
 

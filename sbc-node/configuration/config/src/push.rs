@@ -15,21 +15,18 @@ use super::value::Span;
 
 /// `[registrar.push]`
 ///
-/// Phones that sleep until a push notification wakes them (RFC 8599). The SBC asks the operator's
-/// server, which passes the notification on to the push service; see
-/// [push.md](push.md).
+/// Wakes sleeping phones with push notifications (RFC 8599). The SBC calls your server, which
+/// contacts the push service; see [push.md](push.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Push {
-    /// `https://…` of the server. It gets a POST for each phone to wake.
+    /// Your server's `https://…` URL. It receives a POST for each phone to wake.
     url: Spanned<UrlText>,
-    /// Push services that the server reaches, as phones name them in `pn-provider`: `["apns",
-    /// "fcm"]`. Phones with others get 555.
+    /// Supported `pn-provider` values: `["apns", "fcm"]`. Other providers are rejected with 555.
     providers: Vec<Spanned<String>>,
-    /// The time for which a call waits for the phone before it goes to the next target. Default:
-    /// `"10s"`.
+    /// Time that a call waits for the phone to wake before failing over. Default: `"10s"`.
     wait: Option<Spanned<Span>>,
-    /// PEM file with the authorities for the server's certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies `url`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs each request ([applications.md](applications.md)).
     secret: Option<Spanned<SecretText>>,

@@ -27,156 +27,157 @@ use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_, y
 pub(super) struct Trunk {
     /// Name of the trunk in routes, logs, metrics and CDRs.
     pub(super) name: Spanned<String>,
-    /// A [`[[class]]`](#class), which gives it the keys that it does not set itself.
+    /// A trunk template ([`[[class]]`](#class)) that supplies the settings omitted here.
     pub(super) class: Option<Spanned<String>>,
     /// Name of the interface that faces the peer. Default: needed, here or in the class.
     pub(super) interface: Option<Spanned<String>>,
     /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"`, `"telnyx"`,
-    /// `"whatsapp"`, `"openai"`, `"livekit"` or `"mobile"`: sets the keys that this platform needs
-    /// ([platforms.md](platforms.md)).
+    /// `"whatsapp"`, `"openai"`, `"livekit"` or `"mobile"`: applies that platform's interop
+    /// settings ([platforms.md](platforms.md)).
     pub(super) platform: Option<Spanned<Platform>>,
-    /// The destinations of requests, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`. Names
-    /// are resolved by RFC 3263. A trunk without peers only sends requests to the SBC.
+    /// Next hops for outbound requests, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`.
+    /// Names are resolved by RFC 3263. A trunk without peers is inbound only.
     #[serde(default)]
     pub(super) peers: Vec<Spanned<PeerText>>,
     /// A [voice bot](bots.md) in place of `interface` and `peers`.
     pub(super) bot: Option<Spanned<super::bot::Bot>>,
-    /// A [message centre](sms.md) in place of `interface` and `peers`.
+    /// An [SMSC](sms.md) in place of `interface` and `peers`.
     pub(super) smpp: Option<Spanned<super::interconnect::Smpp>>,
     /// An [XMPP server](xmpp.md) in place of `interface` and `peers`.
     pub(super) xmpp: Option<Spanned<super::xmpp::Xmpp>>,
-    /// The sources of its requests: `ADDR`, `NET/LEN`, `ADDR:PORT` or `NET/LEN:PORT` (source
-    /// port), `tcp://…`. The longest network on the interface wins. Default: the peers.
+    /// Source addresses that identify the trunk's inbound requests: `ADDR` or `NET/LEN`, optionally
+    /// with `:PORT` or `tcp://`. The most specific match on the interface wins. Default: the peers.
     #[serde(default)]
     pub(super) sources: Vec<Spanned<SourceText>>,
-    /// The trunk has no sources, so its peers may be those of another trunk, which then gets their
-    /// new requests. Default: `false`.
+    /// Matches no inbound requests to this trunk, so it can share its peers with another trunk.
+    /// Default: `false`.
     #[serde(default)]
     pub(super) outbound_only: bool,
-    /// In a [fleet](fleet-rules.md#the-cell-of-a-request): the cell that has its calls, registrations and limits.
-    /// Default: none.
+    /// In a [fleet](fleet-rules.md#the-cell-of-a-request): the site cluster that handles this
+    /// trunk's calls, registrations and limits. Default: none.
     pub(super) cell: Option<Spanned<String>>,
-    /// In a [fleet](fleet-rules.md#outgoing-requests): calls, probes and registrations leave from the front's
-    /// address instead of the cell's. Default: `false`.
+    /// In a [fleet](fleet-rules.md#outgoing-requests): sends calls, OPTIONS pings and registrations
+    /// through the edge proxy. Default: `false`.
     #[serde(default)]
     pub(super) through_front: bool,
-    /// Transport for peers that name none. Default: by RFC 3263.
+    /// Transport for peers that specify none. Default: by RFC 3263.
     pub(super) transport: Option<Transport_>,
-    /// Domains in its certificates. Clients from its `sources` (or literal peers) must show one of
-    /// them over TLS, and a peer given as an address must show the first.
+    /// Domains expected in the peer's certificate. Inbound TLS clients from `sources` must present
+    /// one of them. A peer configured by IP address must present the first.
     #[serde(default)]
     pub(super) tls_names: Vec<Spanned<String>>,
-    /// Its certificates may name `*.example.com` instead of `sip.example.com`, which RFC 5922
-    /// forbids and some carriers do. Default: `false`.
+    /// Accepts wildcard certificates such as `*.example.com`, which RFC 5922 forbids but some
+    /// carriers use. Default: `false`.
     #[serde(default)]
     pub(super) tls_wildcards: bool,
-    /// `{ chain = "FILE", key = "FILE" }` or `{ name = "NAME" }`, shown to its peers when they ask
-    /// the SBC for a certificate; or `"none"` to show them none. Trunks with the same peers share it.
-    /// Default: the interface's first.
+    /// Client certificate for the trunk's peers: `{ chain = "FILE", key = "FILE" }`,
+    /// `{ name = "NAME" }` or `"none"`. Trunks with the same peers share it. Default: the
+    /// interface's first.
     pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
-    /// `sbcctl trunks enable` and `disable` take its place,
-    /// [on all nodes and over restarts](cluster-scope.md#where-a-command-holds). Default: `true`.
+    /// The enabled state. `sbcctl trunks enable` and `disable` override it,
+    /// [on all nodes and across restarts](cluster-scope.md#where-a-command-holds). Default: `true`.
     #[serde(default = "yes")]
     pub(super) enabled: bool,
-    /// `true`, or a table: sends OPTIONS to every peer. Default: `false`.
+    /// `true`, or a table: sends OPTIONS pings to every peer. Default: `false`.
     #[serde(default)]
     pub(super) probe: ProbeSwitch,
-    /// Among the trunk's sources, only those in these countries may send requests (two letters of
-    /// ISO 3166-1). Needs `guard.country-file`. Default: all.
+    /// Accepts the trunk's requests only from these countries (two letters of ISO 3166-1). Needs
+    /// `guard.country-file`. Default: all.
     #[serde(default)]
     pub(super) allow_countries: Vec<Spanned<String>>,
-    /// Sources in these countries may not.
+    /// Blocks the trunk's requests from these countries.
     #[serde(default)]
     pub(super) deny_countries: Vec<Spanned<String>>,
-    /// Calls in both directions together, ringing ones included. Default: no limit.
+    /// Concurrent calls, inbound plus outbound, including ringing calls. Default: no limit.
     pub(super) max_calls: Option<u32>,
     /// New calls per second in both directions; bursts of one second's worth. Default: no limit.
     pub(super) max_cps: Option<Spanned<f64>>,
-    /// The kbit/s that the media of all its calls may take in each direction
+    /// Media bandwidth limit for all its calls, in kbit/s per direction
     /// ([mobile.md](mobile.md#admission-by-bandwidth)). Default: no limit.
     pub(super) max_kbps: Option<u32>,
-    /// Host of R-URI and To in requests to it; a proxy changes only the R-URI. Default: the peer's host, or in a
-    /// proxy the host that the request has.
+    /// Host in the Request-URI and To of outbound requests. A proxy changes only the Request-URI.
+    /// Default: the peer's host; unchanged in a proxy.
     pub(super) domain: Option<String>,
-    /// Host of From and identity headers in requests to it. Default: the SBC's advertised one.
+    /// Host in From and identity headers of outbound requests. Default: the SBC's advertised host.
     pub(super) from_domain: Option<String>,
-    /// User part of From in requests to it, in place of the caller's number: a text, or `"{account}"`
-    /// for the user of `register` or else of `credentials` ([dialects.md](dialects.md)). Default: the
-    /// caller.
+    /// Replaces the From user in outbound requests: fixed text, or `"{account}"` for the user name
+    /// from `register` or else `credentials` ([dialects.md](dialects.md)). Default: the caller's
+    /// number.
     pub(super) from_user: Option<Spanned<String>>,
-    /// A further header for the caller's number: `"p-preferred-identity"`, `"p-asserted-identity"`,
-    /// `"remote-party-id"` or `"none"`. Default: the first with `from-user`, else `"none"`.
+    /// Additional header that carries the caller's number: `"p-preferred-identity"`,
+    /// `"p-asserted-identity"`, `"remote-party-id"` or `"none"`. Default: `"p-preferred-identity"`
+    /// with `from-user`, else `"none"`.
     pub(super) caller_in: Option<CallerHeader>,
-    /// The place of the dialled number in its calls and messages: `"ruri"`, `"to"`,
+    /// The field with the dialled number in inbound requests: `"ruri"`, `"to"`,
     /// `"p-called-party-id"` or `"p-preferred-identity"`. Default: `"ruri"`.
     #[serde(default)]
     pub(super) dialled_in: DialledHeader,
-    /// User part of the SBC's Contact: a text, `"{account}"`, or `"{number}"` for the number on the
-    /// SBC's side of the call. Default: that of `register`, else none.
+    /// User part of the SBC's Contact: fixed text, `"{account}"`, or `"{number}"` for the number on
+    /// the SBC's side of the call. Default: taken from `register`, else none.
     pub(super) contact_user: Option<Spanned<String>>,
-    /// Host name in the SBC's Contact, by which Microsoft Teams knows a customer
-    /// ([dialects.md](dialects.md#several-customers-of-teams)). Default: the SBC's advertised one.
+    /// Host name in the SBC's Contact. Microsoft Teams identifies the customer by it
+    /// ([dialects.md](dialects.md#several-customers-of-teams)). Default: the SBC's advertised host.
     pub(super) contact_host: Option<Spanned<String>>,
     /// The trunk group in the SBC's Contact (RFC 4904). Default: none.
     pub(super) tgrp: Option<Spanned<String>>,
     /// The domain or number in which `tgrp` is unique. Default: none.
     pub(super) trunk_context: Option<Spanned<String>>,
-    /// `true`: numbers in Request-URI, From, To and Contact towards it get `user=phone`. `false`: they lose it. Default: as
-    /// the other side wrote them.
+    /// `true` adds `user=phone` to numbers in the Request-URI, From, To and Contact sent to this
+    /// trunk; `false` removes it. Default: unchanged.
     pub(super) user_phone: Option<bool>,
-    /// The Request-URI towards it names the transport, as in `;transport=tls`, even if its host is `domain`.
-    /// Default: `false`.
+    /// Adds the transport, such as `;transport=tls`, to the outbound Request-URI, even with
+    /// `domain`. Default: `false`.
     #[serde(default)]
     pub(super) transport_param: bool,
-    /// `false`: it gets no re-INVITE and no UPDATE, and has no session timer. The SBC absorbs hold and
-    /// transfers ([dialects.md](dialects.md#peers-that-take-no-re-invite)). Default: `true`.
+    /// `false` sends this trunk no re-INVITE or UPDATE, and disables its session timer. The SBC
+    /// handles hold and transfers locally
+    /// ([dialects.md](dialects.md#peers-that-take-no-re-invite)). Default: `true`.
     pub(super) reinvite: Option<Spanned<bool>>,
-    /// Inside the trust domain (RFC 3325): P-Asserted-Identity, Diversion and History-Info are
-    /// believed from it and sent to it, otherwise neither ([headers.md](headers.md)). Default:
-    /// `false`.
+    /// Puts the trunk in the trust domain (RFC 3325). Only trusted trunks send and receive
+    /// P-Asserted-Identity, Diversion and History-Info through the SBC ([headers.md](headers.md)).
+    /// Default: `false`.
     #[serde(default)]
     pub(super) trusted: bool,
-    /// For the trunk of `[registrar]`: its users may call with any From, as a PBX does that forwards a
-    /// call with the original caller's number. Otherwise such a call gets 403. See
+    /// On the `[registrar]` trunk: lets users call with any From, as a PBX does when it forwards a
+    /// call. Otherwise the SBC rejects those calls with 403. See
     /// [phones.md](phones.md#pbxs-that-register). Default: `false`.
     #[serde(default)]
     pub(super) foreign_callers: bool,
-    /// The prices of calls to it, for groups with `order = "price"`.
+    /// The rate deck, for groups with `order = "price"`.
     pub(super) rates: Option<Spanned<Rates>>,
     /// Codecs that its calls may use. Default: all.
     #[serde(default)]
     pub(super) codecs: Codecs,
-    /// Changes of the user parts in its requests, before anything else reads them. Make numbers
-    /// international here: lookups, scripts, routes and prices see the result.
+    /// Number translation for inbound requests. Normalise to E.164 here: lookups, scripts, routes
+    /// and rates see the result.
     #[serde(default)]
     pub(super) translate_in: Vec<Translate>,
-    /// Changes of the user parts in requests to it, after the route's strip and prepend.
+    /// Number translation for outbound requests, after the route's `strip` and `prepend`.
     #[serde(default)]
     pub(super) translate_out: Vec<Translate>,
-    /// Latching: the method that finds the source of its media. `"off"`: as SDP says, from any port
-    /// of that host. `"auto"`: learnt, with preference for SDP. `"force"`: learnt from packets
-    /// alone (far-end NAT). See [media.md](media.md#latching). Default: `"auto"`.
+    /// Media latching. `"off"`: trusts the SDP address, accepting any source port. `"auto"`: learns
+    /// the source from packets, preferring the SDP address. `"force"`: learns only from packets
+    /// (far-end NAT). See [media.md](media.md#latching). Default: `"auto"`.
     #[serde(default)]
     pub(super) latch: Latch,
-    /// `"plain"`, `"sdes"`, `"dtls"`, `"optional"` or `"end-to-end"`: the encryption of its media.
-    /// Without it, the SBC takes what the trunk offers and offers what the other side uses. See
+    /// Media encryption: `"plain"`, `"sdes"`, `"dtls"`, `"optional"` or `"end-to-end"`. If unset,
+    /// the SBC accepts what the trunk offers, and offers what the other leg uses. See
     /// [srtp.md](srtp.md). Default: not set.
     pub(super) media_security: Option<MediaSecurity>,
-    /// With `media-security = "sdes"`: the SBC offers and answers ICE, as a lite agent. With DTLS
-    /// it always does. Default: `false`.
+    /// Enables ICE lite with `media-security = "sdes"`. With DTLS, ICE is always enabled. Default:
+    /// `false`.
     #[serde(default)]
     pub(super) ice: bool,
-    /// For a peer that is a lite agent of ICE, such as WhatsApp: the SBC sends the connectivity checks, and
-    /// begins the DTLS handshake if it may choose. Default: `false`.
+    /// For an ICE lite peer such as WhatsApp: the SBC sends the connectivity checks, and prefers to
+    /// start the DTLS handshake. Default: `false`.
     #[serde(default)]
     pub(super) full_ice: bool,
-    /// In-dialog requests go to the address that its last request came from, not to its Contact
+    /// Sends in-dialog requests to the source of the peer's last request instead of its Contact
     /// (far-end NAT). Default: `false`.
     #[serde(default)]
     pub(super) symmetric: bool,
-    /// 401 and 407 of the trunk that `credentials` do not answer go on to the phones, and the
-    /// phones' credentials for other realms than the SBC's go to the trunk. With `false`, the phone
-    /// gets 403 instead of the challenge, and its credentials do not cross. Default: `true` for a
+    /// Relays the trunk's 401 and 407 to the phone if `credentials` cannot answer them, and relays
+    /// the phone's credentials back. With `false`, the phone receives 403. Default: `true` for a
     /// trunk of `[[registrar.upstream]]`, else `false`.
     #[serde(default)]
     pub(super) pass_challenges: Option<Spanned<bool>>,
@@ -184,155 +185,150 @@ pub(super) struct Trunk {
     /// `"auto"`.
     #[serde(default)]
     pub(super) media_family: MediaFamily,
-    /// `"inactive"`: SDP to it says `a=inactive` instead of `sendonly` or `recvonly`. Microsoft
-    /// Teams accepts no other hold; its users then hear no music on hold from the other side.
-    /// Default: `"pass"`.
+    /// `"inactive"` sends this trunk `a=inactive` instead of `sendonly` or `recvonly`, as Microsoft
+    /// Teams requires. Its users then hear no music on hold from the other leg. Default: `"pass"`.
     #[serde(default)]
     pub(super) hold: Hold,
-    /// The form of DTMF: `"auto"` (as its SDP says), `"rfc4733"`, `"info"` or `"inband"`. With any
-    /// but the first, the SBC converts ([audio.md](audio.md#dtmf)). Default: `"auto"`.
+    /// DTMF method: `"auto"` (from SDP), `"rfc4733"`, `"info"` or `"inband"`. Unless it is
+    /// `"auto"`, the SBC converts DTMF ([audio.md](audio.md#dtmf)). Default: `"auto"`.
     #[serde(default)]
     pub(super) dtmf: DtmfMode,
-    /// `"g711"`: it has no T.38, so the SBC is the gateway if the other side asks for that
+    /// `"g711"` for a trunk without T.38: the SBC acts as gateway if the other leg requests T.38
     /// ([audio.md](audio.md#fax)). Default: `"pass"`.
     #[serde(default)]
     pub(super) fax: FaxMode,
-    /// The announcement (a `[[sound]]`) that its callers hear before a refusal, by status or by the
-    /// words `busy`, `declined`, `unavailable`, `unknown` and `other`: `{ unknown =
-    /// "no-such-number" }`. Default: none.
+    /// Prompts (`[[sound]]`) played to inbound callers before a rejection, selected by status code
+    /// or by `busy`, `declined`, `unavailable`, `unknown` and `other`:
+    /// `{ unknown = "no-such-number" }`. Default: none.
     #[serde(default)]
     pub(super) announce: BTreeMap<String, Spanned<String>>,
-    /// The ringback tone (a `[[sound]]`) that its callers hear while the target rings. Default:
-    /// none.
+    /// Ringback tone (a `[[sound]]`) for callers from this trunk. Default: none.
     pub(super) ringback: Option<Spanned<String>>,
-    /// The music on hold (a `[[sound]]`) that it hears while the other side holds the call.
-    /// Default: none.
+    /// Music on hold (a `[[sound]]`) played to this trunk when the other leg holds. Default: none.
     pub(super) hold_music: Option<Spanned<String>>,
-    /// In an answered call, it gets a packet of silence whenever it has got no RTP for this long:
-    /// from 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
+    /// Sends the trunk a silent RTP packet after this long without one in an answered call; 1 s to
+    /// 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
     pub(super) rtp_keepalive: Option<Spanned<Span>>,
-    /// It gets RTCP from the SBC whenever the other side sends none, and not only on hold and while the
-    /// SBC transcodes or plays ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
+    /// Generates RTCP for this trunk whenever the other leg sends none. With `false`, only during
+    /// hold, transcoding and playback ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
     #[serde(default)]
     pub(super) rtcp_reports: bool,
-    /// SDP to it always states the bandwidth of audio, by `b=AS`, `b=RS` and `b=RR`
+    /// Always includes `b=AS`, `b=RS` and `b=RR` for audio in SDP to this trunk
     /// ([media-rules.md](media-rules.md#bandwidth-in-sdp)). Default: `false`.
     #[serde(default)]
     pub(super) sdp_bandwidth: bool,
-    /// If the mean MOS of the audio from it is below this for a minute, there is an event
+    /// Emits an event if the mean MOS of audio from this trunk stays below this for a minute
     /// ([audio.md](audio.md#voice-quality-mos)). Default: `3.5`.
     pub(super) min_mos: Option<Spanned<f64>>,
-    /// Every INVITE and re-INVITE to it has an offer, also if the other side has made none. The SBC
-    /// then offers G.711, and the codecs that `codecs` of either trunk names among G722, G729 and
-    /// opus. Default: `false`.
+    /// Includes an SDP offer in every INVITE and re-INVITE to this trunk. If the other leg made
+    /// none, the SBC offers G.711, plus G722, G729 and opus if either trunk's `codecs` lists them.
+    /// Default: `false`.
     #[serde(default)]
     pub(super) early_offer: bool,
-    /// Its callers get [one early dialog](media-rules.md#one-early-dialog) and one SDP answer, however many
-    /// targets ring. Default: only on WebSocket, with `media-security = "dtls"`, and with `reinvite = false`.
+    /// Callers from this trunk see [one early dialog](media-rules.md#one-early-dialog) and one SDP
+    /// answer, however many targets ring. Default: only on WebSocket, with
+    /// `media-security = "dtls"`, and with `reinvite = false`.
     pub(super) one_early_dialog: Option<bool>,
-    /// REFER from it: `"pass"` gives it to the other side, `"carry-out"` lets the SBC call the
-    /// transfer target itself, `"refuse"` answers 403. See [trunks.md](trunks.md#transfers).
+    /// REFER from this trunk: `"pass"` relays it; `"carry-out"` handles it locally, so the SBC
+    /// calls the transfer target; `"refuse"` answers 403. See [trunks.md](trunks.md#transfers).
     /// Default: `"pass"`.
     #[serde(default)]
     pub(super) transfers: Transfers,
     /// `false` is the same as `transfers = "refuse"`. Default: `true`.
     #[serde(default = "yes")]
     pub(super) refer: bool,
-    /// OPTIONS from it that names a user is routed like a call; otherwise the SBC answers every
-    /// OPTIONS itself. Default: `false`.
+    /// Routes inbound OPTIONS that address a user. Otherwise the SBC answers every OPTIONS itself.
+    /// Default: `false`.
     #[serde(default)]
     pub(super) route_options: bool,
-    /// NOTIFY from it without a subscription is routed like a MESSAGE (MWI of old PBXs); otherwise
-    /// 481. Default: `false`.
+    /// Routes inbound unsolicited NOTIFY, such as MWI from older PBXs. Otherwise the SBC
+    /// answers 481. Default: `false`.
     #[serde(default)]
     pub(super) unsolicited_notify: bool,
-    /// Reliable provisional responses are offered to it. Default: `true`.
+    /// Offers reliable provisional responses (PRACK) to this trunk. Default: `true`.
     #[serde(default = "yes")]
     pub(super) rel100: bool,
-    /// Preconditions (RFC 3312) in calls to it. `"pass"`: it gets those of the caller. `"never"`: the
-    /// SBC fulfils them first. `"always"`: the SBC adds its own if the caller has none
+    /// Preconditions (RFC 3312) in outbound calls. `"pass"` relays the caller's; `"never"`
+    /// completes them before calling the trunk; `"always"` adds them if the caller sent none
     /// ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
     #[serde(default)]
     pub(super) preconditions: PreconditionMode,
-    /// `"gated"`: INVITEs to it offer P-Early-Media. In its calls, the caller is heard before the answer
-    /// only if a `trusted` callee authorises that ([headers.md](headers.md#p-early-media)). Default:
-    /// `"pass"`.
+    /// `"gated"` offers P-Early-Media in outbound INVITEs. In the trunk's calls, the caller's early
+    /// media passes only if a `trusted` callee authorises it
+    /// ([headers.md](headers.md#p-early-media)). Default: `"pass"`.
     #[serde(default)]
     pub(super) early_media: EarlyMedia,
-    /// INVITEs to it, and the responses to its own, have
-    /// [P-Charging-Vector](headers.md#p-charging-vector). Default: `false`.
+    /// Adds [P-Charging-Vector](headers.md#p-charging-vector) to INVITEs and INVITE responses sent
+    /// to this trunk. Default: `false`.
     #[serde(default)]
     pub(super) charging_vector: bool,
-    /// With `charging-vector`: the name of your network in `orig-ioi` and `term-ioi`. Default:
+    /// With `charging-vector`: your network's name in `orig-ioi` and `term-ioi`. Default:
     /// `from-domain`, or the SBC's advertised host.
     pub(super) ioi: Option<Spanned<String>>,
     /// With `charging-vector`: the name, of letters and digits, that the SBC adds to `transit-ioi` in calls
     /// from other networks. Default: none.
     pub(super) transit_ioi: Option<Spanned<String>>,
-    /// The name of a zone whose peers reach each other. Media between trunks of one zone does not pass
-    /// the SBC ([media.md](media.md#direct-media)). Default: none.
+    /// A zone name. Media between trunks in the same zone bypasses the SBC
+    /// ([media.md](media.md#direct-media)). Default: none.
     pub(super) direct_media: Option<String>,
-    /// Media between two of its phones behind one NAT does not pass the SBC. Default: `false`.
+    /// Media between two phones behind the same NAT bypasses the SBC. Default: `false`.
     #[serde(default)]
     pub(super) direct_media_behind_nat: bool,
-    /// Its calls need credit from [`[prepaid]`](#prepaid), also those that it forwards or transfers, and so
-    /// do its SMS. Its REFER and its 3xx never pass to the other side.
-    /// Default: `false`.
+    /// Requires credit from [`[prepaid]`](#prepaid) for the trunk's calls, forwards, transfers and
+    /// SMS. Its REFER and 3xx are never relayed. Default: `false`.
     #[serde(default)]
     pub(super) prepaid: bool,
-    /// Headers that cross besides the SBC's own.
+    /// Additional headers to pass between the legs.
     #[serde(default)]
     pub(super) headers: Headers,
-    /// INVITEs to it have a signed statement about the caller (`[stir]`). Default: `false`.
+    /// Signs outbound INVITEs with STIR/SHAKEN (`[stir]`). Default: `false`.
     #[serde(default)]
     pub(super) signed: bool,
     /// The STIR/SHAKEN attestation of calls from this trunk: `"A"`, the caller is a customer and
     /// may use its number; `"B"`, it is a customer; `"C"`, neither is known. Default: `"C"`.
     pub(super) attestation: Option<Spanned<String>>,
-    /// Content types, besides SDP, that cross: `"application/isup"`, `"application/*"`,
-    /// `"*"`. A body crosses if both trunks list it ([headers.md](headers.md)). Default: `"*"` if
-    /// `trusted`, else none.
+    /// Non-SDP body types to pass: `"application/isup"`, `"application/*"`, `"*"`. Both trunks must
+    /// list the type ([headers.md](headers.md)). Default: `"*"` if `trusted`, else none.
     pub(super) bodies: Option<Vec<Spanned<Box<str>>>>,
-    /// 3xx from it: `"follow"` calls the contacts that are configured destinations, `"pass"` gives
-    /// it to the caller, `"refuse"` counts as a failure. Default: `"follow"`.
+    /// 3xx from this trunk: `"follow"` calls those contacts that are configured destinations;
+    /// `"pass"` relays the response; `"refuse"` treats it as a failure. Default: `"follow"`.
     #[serde(default)]
     pub(super) redirects: Redirects,
-    /// The headers that show a `trusted` trunk who forwarded a call: `"diversion"`,
-    /// `"history-info"` or `"both"`. Default: `"diversion"`.
+    /// Headers that tell a `trusted` trunk who forwarded a call: `"diversion"`, `"history-info"` or
+    /// `"both"`. Default: `"diversion"`.
     #[serde(default)]
     pub(super) diversions: Diversions,
-    /// User names and passwords for its challenges.
+    /// Credentials for the trunk's digest challenges.
     #[serde(default)]
     pub(super) credentials: Vec<Credential>,
-    /// Addresses that this node registers with the trunk.
+    /// Outbound registrations with this trunk.
     #[serde(default)]
     pub(super) register: Vec<Spanned<Register>>,
-    /// The conditions under which a call goes on to the next hop.
+    /// Conditions for failing over to the next hop.
     #[serde(default)]
     pub(super) failover: Failover,
     /// Session timer of its calls.
     #[serde(default)]
     pub(super) session_timer: SessionTimer,
-    /// Whether calls from and to it are recorded: `"always"`; `"offered"`, if an application or one of the
-    /// two sides asks for it; or `"required"`, which refuses or ends a call that cannot be recorded. See
+    /// Records the trunk's calls: `"always"`; `"offered"`, on request of an application or a party;
+    /// or `"required"`, which rejects or ends calls that cannot be recorded. See
     /// [recording.md](recording.md). Default: none.
     pub(super) record: Option<Spanned<RecordMode>>,
-    /// The destinations of its recordings: `"file"`, and names of recorders. Default: all that
-    /// `[recording]` has.
+    /// Recording destinations: `"file"` and recorder names. Default: all in `[recording]`.
     #[serde(default)]
     pub(super) record_to: Vec<Spanned<String>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) max_duration: Option<Span>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) ring_timeout: Option<Span>,
-    /// The alarms about its calls that are never raised: any of `"calls-to"`, `"calls-from"`,
-    /// `"asr"`, `"mos"`, `"no-audio"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
+    /// Call quality alarms to suppress: any of `"calls-to"`, `"calls-from"`, `"asr"`, `"mos"`,
+    /// `"no-audio"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
     #[serde(default)]
     pub(super) mute_alarms: Vec<CallCheck>,
-    /// The thresholds of those alarms.
+    /// Thresholds of the call quality alarms.
     #[serde(default)]
     pub(super) alarms: super::alarms::RawAlarms,
-    /// Only in a class: the [bounds of a portal](#classportal). Default: none.
+    /// Only in a trunk template: the [API scope](#classportal). Default: none.
     pub(super) portal: Option<Spanned<super::portal::RawBounds>>,
 }
 
@@ -353,10 +349,10 @@ impl Trunk {
 
 /// `[[class]]`
 ///
-/// Keys for many trunks. A class has a `name`, and any other key of [`[[trunk]]`](#trunk) except
-/// `class`. A trunk's own keys win over those of its class, and those over the keys of a
-/// `platform`. Tables such as `codecs` are joined key by key; lists, `rates` and `tls-certificate`
-/// are replaced as a whole. In `source` of a route, the name stands for all trunks of the class.
+/// A trunk template. It takes a `name` and any setting of [`[[trunk]]`](#trunk) except `class`. A
+/// trunk's settings override the template, which overrides the `platform`. Tables such as `codecs`
+/// are merged; lists, `rates` and `tls-certificate` are replaced whole. In a route's `source`, the
+/// template's name matches all its trunks.
 pub(super) type Class = Trunk;
 
 /// `true` for the defaults, a table, or `false`.
@@ -389,13 +385,13 @@ impl<'de> Deserialize<'de> for ProbeSwitch {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Probe {
-    /// Time between two probes of one peer. Default: `"10s"`.
+    /// Interval between OPTIONS pings to each peer. Default: `"10s"`.
     pub(super) interval: Span,
-    /// A probe fails if there is no answer within this time. Default: `"2s"`.
+    /// Timeout for one OPTIONS ping. Default: `"2s"`.
     pub(super) timeout: Span,
-    /// Answers in a row after which a peer is up. Its very first answer is enough. Default: `2`.
+    /// Consecutive replies that mark a peer up. A peer's first reply ever is enough. Default: `2`.
     pub(super) up_after: u32,
-    /// Failures in a row after which a peer is down. Default: `3`.
+    /// Consecutive failures that mark a peer down. Default: `3`.
     pub(super) down_after: u32,
 }
 
@@ -413,22 +409,21 @@ impl Default for Probe {
 
 /// `[trunk.rates]`
 ///
-/// The rate deck of the trunk: `file`, or `sql` with `database`. A file has lines
-/// `prefix,price[,from[,until]]`: the price of a minute with up to six places or `blocked`, and its
-/// first and last day in UTC. See [Rate decks](#rate-decks) for the forms that are read. A deck
-/// may be [part of the cluster's versions](changes.md#rate-decks). Any other is read again once it has
-/// changed and then stayed the same for 5 seconds.
+/// The trunk's rate deck: `file`, or `sql` with `database`. Each line of a file is
+/// `prefix,price[,from[,until]]`: the price per minute (up to six decimals, or `blocked`), and the
+/// first and last valid day in UTC. [Rate decks](#rate-decks) lists the accepted formats. Unless
+/// the deck is [versioned by the cluster](changes.md#rate-decks), the node rereads it 5 seconds
+/// after its last change.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Rates {
     /// The file.
     pub(super) file: Option<Spanned<PathBuf>>,
-    /// A query for rows of prefix and price and, if wanted, beginning and end: dates, times or Unix
-    /// times.
+    /// Query that returns prefix, price and optionally start and end (dates, times or Unix times).
     pub(super) sql: Option<String>,
     /// PostgreSQL or MySQL, as in `[registrar.sql]`.
     pub(super) database: Option<Spanned<SecretText>>,
-    /// PEM file of authorities for the database. Default: the system's.
+    /// CA bundle (PEM) that verifies the database. Default: the system's.
     pub(super) ca: Option<Spanned<PathBuf>>,
     /// Time between two queries. Default: `"1h"`.
     pub(super) every: Option<Spanned<Span>>,
@@ -441,21 +436,21 @@ pub(super) struct Rates {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Codecs {
-    /// Only these. Default: all.
+    /// Permitted codecs. Default: all.
     pub(super) allow: Vec<Box<str>>,
-    /// Never these; wins over `allow`.
+    /// Forbidden codecs; overrides `allow`.
     pub(super) deny: Vec<Box<str>>,
-    /// These first, in this order.
+    /// Codecs to list first, in this order.
     pub(super) prefer: Vec<Box<str>>,
-    /// Offers to the trunk get these, if they lack them, and the SBC transcodes if one is chosen:
-    /// PCMU, PCMA, G722, G729, opus, AMR, AMR-WB ([audio.md](audio.md#codecs)). Default: `[]`.
+    /// Codecs added to offers to this trunk, and transcoded if chosen: PCMU, PCMA, G722, G729,
+    /// opus, AMR, AMR-WB ([audio.md](audio.md#codecs)). Default: `[]`.
     pub(super) transcode: Vec<Spanned<String>>,
-    /// The trunk gets packets of its `ptime` also in calls that need no transcoding. They then leave
+    /// Repacketizes to the trunk's `ptime` even without transcoding. Repacketized calls cannot use
     /// the kernel relay ([audio.md](audio.md#packet-time)). Default: `false`.
     pub(super) repacketize: bool,
-    /// Bits per second of Opus that is transcoded for the trunk, 6000 to 64000. Default: `24000`.
+    /// Opus bit rate when transcoding for this trunk, 6000 to 64000. Default: `24000`.
     pub(super) opus_bit_rate: Option<Spanned<u32>>,
-    /// Opus that is transcoded for the trunk has in-band forward error correction. Default: `false`.
+    /// Enables Opus in-band FEC when transcoding for this trunk. Default: `false`.
     pub(super) opus_fec: bool,
 }
 
@@ -470,11 +465,11 @@ pub(super) struct Translate {
     /// ([dialects.md](dialects.md#numbers-in-headers)). Default: all but `"refer-to"`.
     #[serde(default)]
     pub(super) fields: Vec<Field>,
-    /// Regular expression on the user part; for a URN, on all of it: `"^urn:service:sos.*"` with
-    /// `replace = "112"` gives a trunk that takes only SIP URIs `sip:112@…`.
+    /// Regular expression on the user part, or on a whole URN: `"^urn:service:sos.*"` with
+    /// `replace = "112"` produces `sip:112@…`.
     #[serde(rename = "match")]
     pub(super) pattern: Pattern,
-    /// Further regular expressions that the user part must all match. Default: none.
+    /// Additional regular expressions that the user part must all match. Default: none.
     #[serde(default)]
     pub(super) when: Vec<Pattern>,
     /// The replacement for the match; `$1` or `${1}` is the first capture, `$$` a dollar sign.
@@ -510,17 +505,17 @@ pub(super) enum MediaFamily {
 
 /// `[trunk.headers]`
 ///
-/// A header that is not the SBC's own crosses only if the trunk that it came from accepts it and
-/// the trunk that it goes to passes it. `*` at the end matches any rest. [headers.md](headers.md)
-/// says what becomes of each header.
+/// A header that the SBC does not manage is copied between legs only if the source trunk lists it
+/// in `accept` and the destination trunk in `pass`. A trailing `*` is a wildcard. See
+/// [headers.md](headers.md).
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Headers {
-    /// Names taken from its messages.
+    /// Headers accepted from this trunk.
     pub(super) accept: Vec<Spanned<Box<str>>>,
-    /// Names written into messages to it.
+    /// Headers passed to this trunk.
     pub(super) pass: Vec<Spanned<Box<str>>>,
-    /// Headers added to its dialog-starting requests.
+    /// Headers added to dialog-creating requests to this trunk.
     pub(super) set: BTreeMap<Box<str>, Spanned<HeaderText>>,
 }
 
@@ -535,20 +530,19 @@ pub(super) struct Register {
     pub(super) aor: String,
     /// Host of the Request-URI. REGISTERs go to the trunk's `peers`. Default: the AOR's domain.
     pub(super) registrar: Option<String>,
-    /// Requested time; the registrar decides. 10 s to 7 days. Default: `"1h"`.
+    /// Requested expiry, 10 s to 7 days. The registrar may change it. Default: `"1h"`.
     pub(super) expires: Option<Spanned<Span>>,
     /// User part of the SBC's Contact. Calls from the trunk are addressed to it. Default: the AOR's
     /// user.
     pub(super) contact_user: Option<String>,
-    /// The way to recognise calls from the trunk: `"source"` as with any trunk, or `"contact"`:
-    /// also by the SBC's Contact, which then has a parameter that nobody can guess. Default:
-    /// `"source"`.
+    /// Identifies inbound calls by `"source"` address, or with `"contact"` also by an unguessable
+    /// parameter in the registered Contact. Default: `"source"`.
     #[serde(default, rename = "match")]
     pub(super) matching: RegisterMatch,
-    /// Pause after a failure. Each further failure doubles it, up to `retry-max`; up to half of it
-    /// is taken off at random. Default: `"10s"`.
+    /// Delay after a failure. It doubles with each failure up to `retry-max`, less a random part of
+    /// up to half. Default: `"10s"`.
     pub(super) retry: Option<Spanned<Span>>,
-    /// Longest pause. Default: `"10m"`.
+    /// Longest retry delay. Default: `"10m"`.
     pub(super) retry_max: Option<Spanned<Span>>,
     /// Time between two CRLF keepalives over UDP, which hold a NAT open: 1 s or more, or `"off"`.
     /// Default: `"25s"`.
@@ -566,7 +560,7 @@ pub(super) enum RegisterMatch {
 
 /// `[[trunk.credentials]]`
 ///
-/// Used when the trunk challenges with this realm; no other realm gets an answer.
+/// Credentials for the trunk's digest challenges. The SBC answers only the realms listed here.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Credential {
@@ -574,30 +568,31 @@ pub(super) struct Credential {
     pub(super) realm: Spanned<String>,
     /// User name of the digest.
     pub(super) username: String,
-    /// One of this, `password-file` and `ha1-md5` is needed.
+    /// Set one of `password`, `password-file` and `ha1-md5`.
     pub(super) password: Option<SecretText>,
     /// File that holds the password.
     pub(super) password_file: Option<Spanned<PathBuf>>,
-    /// Hex of MD5 of `username:realm:password`, if the password is not known. It answers only MD5.
+    /// Hex MD5 of `username:realm:password`, instead of the password. Works only for MD5
+    /// challenges.
     pub(super) ha1_md5: Option<Spanned<SecretText>>,
 }
 
 /// `[trunk.failover]`
 ///
-/// If a name does not resolve or a connection fails, the call always goes on to the next hop.
+/// A DNS or connection failure always causes failover to the next hop.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Failover {
-    /// Final statuses that go on to the next hop. Default: `[408, 500, 502, 503, 504]`.
+    /// Final status codes that cause failover. Default: `[408, 500, 502, 503, 504]`.
     pub(super) codes: Option<Vec<Spanned<u16>>>,
     /// An INVITE without any response for this long counts as 408; `"off"` leaves it to timer B.
     /// Default: `"5s"`.
     pub(super) no_answer: Option<SpanOrOff>,
-    /// The post-dial timer: an INVITE with no response but 100 for this long is cancelled, and counts as
+    /// PDD limit: an INVITE with no response except 100 for this long is cancelled and counts as
     /// 408; or `"off"`. Default: `"20s"`, but only if another target is left, and not for phones.
     pub(super) no_progress: Option<SpanOrOff>,
-    /// A number that [has rung](trunk-rules.md#failover-by-progress) by this trunk is rung again by the
-    /// next target. Default: only if `codes` has 480, 486, 600 or 603, the answers of a phone.
+    /// Allows failover even after the call [has rung](trunk-rules.md#failover-by-progress) on this
+    /// trunk. Default: only if `codes` includes 480, 486, 600 or 603.
     pub(super) after_ringing: Option<bool>,
 }
 
@@ -607,12 +602,12 @@ pub(super) struct Failover {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct SessionTimer {
-    /// `"off"`; `"accept"`: if the peer asks for it; `"require"`: always, and refreshed by the SBC
-    /// where the peer cannot. Default: `"require"`.
+    /// `"off"`; `"accept"`: only if the peer requests a timer; `"require"`: always, with the SBC
+    /// refreshing if the peer cannot. Default: `"require"`.
     pub(super) mode: Option<SessionTimerMode>,
     /// Session-Expires that the SBC asks for. Default: `"30m"`.
     pub(super) expires: Option<Spanned<Span>>,
-    /// Shorter times get 422. Default: `"90s"`.
+    /// Shorter session intervals are rejected with 422. Default: `"90s"`.
     pub(super) min_se: Option<Spanned<Span>>,
 }
 
@@ -624,19 +619,17 @@ pub(super) struct Group {
     pub(super) name: Spanned<String>,
     /// Tried in this order, except those that are down, disabled or full.
     pub(super) trunks: Vec<Spanned<String>>,
-    /// Another order for each call. `"round-robin"`: begins with the next trunk; `"caller"`: calls
-    /// of one caller begin with the same trunk; `"least-calls"`: with the least busy one for its
-    /// weight; `"quality"`: at random, by weight, answer ratio and post-dial delay; `"price"`: the
-    /// cheapest first, then the better one, without those that have no rate for the number.
-    /// `"call-id"`, `"user"`, `"domain"`: like `"caller"`, by [another key](trunk-rules.md#hashing-orders).
-    /// Default: as listed, or by `weights`.
+    /// Trunk selection. `"round-robin"`: rotates the first trunk; `"caller"`: keeps each caller on
+    /// one trunk; `"least-calls"`: least busy first, relative to weight; `"quality"`: random,
+    /// weighted by `weights`, answer ratio and PDD; `"price"`: cheapest first, skipping trunks
+    /// without a rate. `"call-id"`, `"user"`, `"domain"`: like `"caller"`, but
+    /// [hash that field](trunk-rules.md#hashing-orders). Default: as listed, or by `weights`.
     pub(super) order: Option<Strategy>,
-    /// One number per trunk: each call draws the order in proportion to the weights; weight 0 comes
-    /// last.
+    /// One weight per trunk, for weighted random order. Weight 0 comes last.
     pub(super) weights: Option<Spanned<Vec<u32>>>,
-    /// A call tries only so many of the usable trunks. Default: all.
+    /// Maximum trunks tried per call. Default: all.
     pub(super) max_trunks: Option<Spanned<usize>>,
-    /// Calls that the group carries. Default: no limit.
+    /// Concurrent calls through the group. Default: no limit.
     pub(super) max_calls: Option<u32>,
     /// New calls per second. Default: no limit.
     pub(super) max_cps: Option<Spanned<f64>>,
@@ -644,52 +637,52 @@ pub(super) struct Group {
 
 /// `[[route]]`
 ///
-/// Routes are tried in the order of the file, and the first one whose conditions all hold decides.
-/// Without such a route a call gets 404. User parts are matched after the source trunk's
-/// `translate-in`. A route needs exactly one of `target`, `prefixes`, `numbers` and `reject`.
+/// The first route whose conditions all match decides. If none matches, the call is rejected
+/// with 404. Numbers are matched after the source trunk's `translate-in`. A route needs exactly one
+/// of `target`, `prefixes`, `numbers` and `reject`.
 ///
-/// A prefix file has lines `prefix,target[,strip[,prepend]]`; the target is a group, a trunk or
-/// `reject` (403). A prefix is 1 to 24 of `0-9 + * # a-f`, or `any`. A million prefixes load in
-/// about a second and need about 20 MB. See [Lists and tables](#lists-and-tables) for the forms that
-/// are read, and [Prefix files](policy.md#prefix-files) for lists of targets and conditions.
+/// Each line of a prefix file is `prefix,target[,strip[,prepend]]`; the target is a group, a trunk
+/// or `reject` (403). A prefix is 1 to 24 characters of `0-9 + * # a-f`, or `any`. See
+/// [Lists and tables](#lists-and-tables) for the accepted formats, and
+/// [Prefix files](policy.md#prefix-files) for multiple targets and conditions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Route {
     /// For logs and [CDRs](call-records.md). Default: `route-N`.
     pub(super) name: Option<Spanned<String>>,
-    /// Source trunks, or their classes. Default: any.
+    /// Source trunks or trunk templates. Default: any.
     pub(super) source: Vec<Spanned<String>>,
     /// Realms of the source's interface. Default: any.
     pub(super) realm: Vec<Spanned<String>>,
-    /// Requests that open a call, a subscription or nothing: `INVITE`, `MESSAGE`, `SUBSCRIBE`,
-    /// `PUBLISH`, `NOTIFY`, `REFER`, `OPTIONS`; for a proxy also `REGISTER` and unknown methods. Default: any.
+    /// Out-of-dialog methods: `INVITE`, `MESSAGE`, `SUBSCRIBE`, `PUBLISH`, `NOTIFY`, `REFER`,
+    /// `OPTIONS`; for a proxy also `REGISTER` and unknown methods. Default: any.
     pub(super) methods: Vec<Spanned<String>>,
     /// Event packages of SUBSCRIBE, PUBLISH and NOTIFY, such as `"message-summary"`. Other requests do
     /// not match then. Default: any.
     pub(super) events: Vec<Spanned<String>>,
-    /// R-URI user begins with one of these. Default: any.
+    /// Request-URI user begins with one of these. Default: any.
     pub(super) ruri: Vec<Box<str>>,
-    /// R-URI user matches. Default: any.
+    /// Regular expression for the Request-URI user. Default: any.
     pub(super) ruri_regex: Option<Spanned<Pattern>>,
     /// From user begins with one of these. Default: any.
     pub(super) from: Vec<Box<str>>,
-    /// From user matches. Default: any.
+    /// Regular expression for the From user. Default: any.
     pub(super) from_regex: Option<Spanned<Pattern>>,
     /// To user begins with one of these. Default: any.
     pub(super) to: Vec<Box<str>>,
-    /// To user matches. Default: any.
+    /// Regular expression for the To user. Default: any.
     pub(super) to_regex: Option<Spanned<Pattern>>,
-    /// R-URI host is one of these. Default: any.
+    /// Request-URI host is one of these. Default: any.
     pub(super) domain: Vec<Box<str>>,
     /// From host is one of these. Default: any.
     pub(super) from_domain: Vec<Box<str>>,
-    /// The registered user that dials, forwards or transfers is one of these, whatever its From: its first
-    /// address, as `name@domain` or, without `tenants`, as `name`. Default: any sender.
+    /// Matches the registered user who dials, forwards or transfers, regardless of From. Give the
+    /// user's first address: `name@domain`, or `name` without `tenants`. Default: any sender.
     pub(super) user: Vec<Spanned<String>>,
-    /// The domain of that user is one of these. Default: any sender.
+    /// Matches the domain of that registered user. Default: any sender.
     pub(super) tenant: Vec<Spanned<String>>,
-    /// The R-URI names a user of the registrar or an alias, whether or not a phone is registered. Users
-    /// that only a database or RADIUS knows do not count. Default: `false`.
+    /// Matches if the Request-URI is a local user or one of its `aliases`, registered or not. SQL
+    /// and RADIUS users do not match. Default: `false`.
     pub(super) for_users: bool,
     /// Hours of the day, `"08:00-18:00"`, in `guard.time-zone`. Default: all.
     pub(super) hours: Option<Spanned<String>>,
@@ -697,37 +690,38 @@ pub(super) struct Route {
     pub(super) days: Vec<Spanned<String>>,
     /// A group or a trunk.
     pub(super) target: Option<Spanned<String>>,
-    /// A prefix file: the longest prefix of the R-URI user decides. A number that is not in it goes
-    /// on to the next route.
+    /// A prefix file; the longest match on the Request-URI user decides. Unmatched numbers continue
+    /// to the next route.
     pub(super) prefixes: Option<Spanned<PathBuf>>,
-    /// That file has numbers without `+` on purpose, so `check` does not suspect a spreadsheet.
-    /// Default: `false`.
+    /// Declares that the file's prefixes omit `+` on purpose, which silences `check`. Default:
+    /// `false`.
     pub(super) bare_numbers: bool,
-    /// The cluster's [table of numbers](customers.md#numbers) decides. A number that is not in it
-    /// goes on to the next route. Default: `false`.
+    /// Routes by the cluster's [DID table](customers.md#numbers). Unlisted numbers continue to the
+    /// next route. Default: `false`.
     pub(super) numbers: bool,
-    /// A status from 400 to 699.
+    /// Rejects with this status, 400 to 699.
     pub(super) reject: Option<Spanned<u16>>,
-    /// The caller gets the targets in a [302](redirect-server.md), and calls them itself. Without `target`,
-    /// `prefixes` and `numbers` it gets its own Request-URI. The route takes only calls. Default: `false`.
+    /// Returns the targets in a [302](redirect-server.md) instead of calling them. Without
+    /// `target`, `prefixes` or `numbers`, returns the Request-URI. The route then matches only
+    /// calls. Default: `false`.
     pub(super) redirect: bool,
-    /// Further content of the 302: `"identity"`, the caller's STIR/SHAKEN signature as a header;
-    /// `"contact-identity"`, the same inside each Contact; `"routing-number"`, `npdi` and `rn` from the
-    /// lookup of portability. Default: none.
+    /// Additional content of the 302: `"identity"`, the caller's STIR/SHAKEN signature as a header;
+    /// `"contact-identity"`, the same inside each Contact; `"routing-number"`, `npdi` and `rn` from
+    /// the number portability lookup. Default: none.
     pub(super) redirect_with: Vec<Spanned<RedirectExtra>>,
-    /// Number of characters to remove from the front of the R-URI user. Default: `0`.
+    /// Number of characters to remove from the front of the Request-URI user. Default: `0`.
     pub(super) strip: usize,
-    /// Text to put in front after that. Default: `""`.
+    /// Prefix to add after `strip`. Default: `""`.
     pub(super) prepend: Box<str>,
-    /// As `announce` of a trunk, and before that. Default: none.
+    /// Like a trunk's `announce`, which it overrides. Default: none.
     pub(super) announce: BTreeMap<String, Spanned<String>>,
-    /// An `[[application]]` that decides where each call goes. If it does not, the route's own
-    /// target applies. Emergency calls do not ask it. Default: none.
+    /// An `[[application]]` that routes each call, except emergency calls. If it makes no decision,
+    /// the route's target applies. Default: none.
     pub(super) control: Option<Spanned<String>>,
     /// As for a trunk, for the calls of this route. Default: none.
     pub(super) record: Option<Spanned<RecordMode>>,
-    /// As for a trunk. Default: all that `[recording]` has.
+    /// As for a trunk. Default: all in `[recording]`.
     pub(super) record_to: Vec<Spanned<String>>,
-    /// For a route between interfaces with `mode = "proxy"`: the way in which it forwards.
+    /// Forwarding options for a route between interfaces with `mode = "proxy"`.
     pub(super) proxy: Option<Spanned<super::proxy::RawOptions>>,
 }

@@ -36,20 +36,18 @@ const PREFIX_BYTES_MAX: usize = 900;
 pub(super) struct Recording {
     /// The directory for WAV files. Default: none, so no files are written.
     directory: Option<PathBuf>,
-    /// A file is deleted this many days after its end, 1 to 36,500. Default: none, so files of any age
-    /// are kept.
+    /// Retention of finished files in days, 1 to 36,500. Default: unlimited.
     days: Option<Spanned<u32>>,
-    /// The oldest files are deleted while all finished ones together are larger, even before their
-    /// `days` are over; at least 16 MiB. Default: no limit.
+    /// Total size above which the oldest finished files are deleted, regardless of `days`; at least
+    /// 16 MiB. Default: no limit.
     max_bytes: Option<Spanned<u64>>,
-    /// The node raises an alarm while less than this share of the directory's disk is free; 0 for
-    /// no alarm. Default: `10`.
+    /// Raises an alarm below this percentage of free disk space; 0 disables it. Default: `10`.
     alarm_free_percent: Option<Spanned<u8>>,
     /// The storage that finished files are moved to.
     s3: Option<Spanned<S3>>,
-    /// The time that a recorder may take to answer a request, 10 s at most. Default: `"4s"`.
+    /// Timeout for a recorder's responses, 10 s at most. Default: `"4s"`.
     timeout: Option<Spanned<Span>>,
-    /// The interval at which each dialog with a recorder is checked by OPTIONS. Default: `"30s"`.
+    /// Interval of OPTIONS pings in each recorder dialog. Default: `"30s"`.
     keepalive: Option<Spanned<Span>>,
     /// The recording servers.
     recorder: Vec<Spanned<Recorder>>,
@@ -76,9 +74,9 @@ pub(super) struct S3 {
     virtual_host: Option<bool>,
     /// The id of the access key.
     access_key: Spanned<SecretText>,
-    /// Its secret; `${file:…}` keeps it out of this file.
+    /// The secret access key.
     secret_key: Spanned<SecretText>,
-    /// PEM file of authorities for the certificate of `url`. Default: the system's.
+    /// CA bundle (PEM) that verifies `url`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
 }
 
@@ -91,13 +89,13 @@ impl Recording {
 
 /// `[[recording.recorder]]`
 ///
-/// A recording server that gets calls by SIPREC, and its spares. Four at most; each works on its own.
+/// A SIPREC recording server and its standbys. Up to four independent recorders are allowed.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Recorder {
     /// For `record-to` and CDRs.
     name: Spanned<String>,
-    /// The trunks of the server and its spares. If one fails, the next takes over.
+    /// Trunks of the server and its standbys, in failover order.
     trunks: Vec<Spanned<String>>,
     /// The user part of the Request-URI. Default: `"recorder"`.
     user: Option<Box<str>>,

@@ -104,12 +104,12 @@ pub(super) struct Registrar {
     /// Minimum lifetime of a replicated binding, so that frequent refreshes need fewer cluster
     /// writes. Default: `"10m"`.
     store_ahead: Option<Spanned<Span>>,
-    /// File of more users, changed by `sbcctl users`; see [users.md](users.md).
+    /// File with additional users, which `sbcctl users` edits; see [users.md](users.md).
     pub(super) users_file: Option<Spanned<PathBuf>>,
     /// Speed dial file with lines `user,dialled,number`. `user` is a name or AOR; empty or `*`
     /// means all users.
     speed_dials: Option<Spanned<PathBuf>>,
-    /// Codes that users dial to change their settings.
+    /// Star codes for forwarding, DND, queues and pickup.
     #[serde(default)]
     feature_codes: CodesText,
     /// Push notifications for sleeping phones.

@@ -19,16 +19,15 @@ use super::{captures, raw};
 
 /// `[[rule]]`
 ///
-/// Changes the messages of a trunk. The rules of a trunk are applied in the order of the file, each
-/// to what the ones before it have left. [policy.md](policy.md) has examples.
+/// Manipulates a trunk's SIP messages. Rules run in file order, each on the previous rule's result.
+/// [policy.md](policy.md) has examples.
 ///
-/// A rule first replaces, then removes, sets and adds; `{FIELD}` stands for the field before it was
-/// removed. It can change every header that the SBC does not write itself
-/// ([headers.md](headers.md)).
+/// A rule replaces, removes, sets and adds, in that order; `{FIELD}` is the value before removal.
+/// It cannot change headers that the SBC manages ([headers.md](headers.md)).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Rule {
-    /// For ladders and metrics. Default: `rule-N`.
+    /// Name in SIP ladders and metrics. Default: `rule-N`.
     name: Option<Spanned<String>>,
     /// The trunks whose messages it changes. Default: all.
     #[serde(default)]
@@ -45,17 +44,16 @@ pub(super) struct Rule {
     /// `pai` likewise, with `.name` for the display name. A field that is absent is empty.
     #[serde(default)]
     when: BTreeMap<String, Spanned<HeaderPattern>>,
-    /// Headers to remove; `*` at the end matches any rest.
+    /// Headers to remove; a trailing `*` is a wildcard.
     #[serde(default)]
     remove: Vec<Spanned<Box<str>>>,
     /// Replacements in the values of headers.
     #[serde(default)]
     replace: Vec<Replace>,
-    /// Headers to write in place of what is there. `{FIELD}` in a value stands for a field, `{{`
-    /// for a brace.
+    /// Headers to set, replacing existing values. `{FIELD}` inserts a field, and `{{` a brace.
     #[serde(default)]
     set: BTreeMap<Box<str>, Spanned<HeaderText>>,
-    /// Headers to add beside what is there.
+    /// Headers to add, keeping existing values.
     #[serde(default)]
     add: BTreeMap<Box<str>, Spanned<HeaderText>>,
     /// Names of attributes (`a=`) to remove from SDP.
@@ -67,7 +65,7 @@ pub(super) struct Rule {
     /// Attributes to add to each stream of the SDP, such as `"ptime:20"`.
     #[serde(default)]
     add_attributes: Vec<Box<str>>,
-    /// Status, 300 to 699, that failure responses get instead of their own.
+    /// Replaces the status of failure responses, 300 to 699.
     status: Option<Spanned<u16>>,
 }
 

@@ -343,7 +343,7 @@ mod tests {
         let schema = schema();
         let interval = &schema["$defs"]["trunk.probe"]["properties"]["interval"];
         let text = interval["description"].as_str().unwrap();
-        assert_eq!(text, "Time between two probes of one peer.\n\nDefault: `\"10s\"`");
+        assert_eq!(text, "Interval between OPTIONS pings to each peer.\n\nDefault: `\"10s\"`");
         assert_eq!(schema["$defs"]["trunk"]["required"], json!(["name"]));
         assert_eq!(schema["$defs"]["cluster.address"]["required"], json!(["address", "device"]));
     }

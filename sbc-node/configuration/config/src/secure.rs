@@ -31,33 +31,30 @@ use super::{acme, raw};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Tls {
-    /// `{ chain = "FILE", key = "FILE" }`, or `{ name = "NAME" }` for a `[[certificate]]`. A client
-    /// gets the certificate for the name that it asks for (SNI), or else the first one. Servers that
-    /// ask for a certificate get the first one.
+    /// `{ chain = "FILE", key = "FILE" }`, or `{ name = "NAME" }` for a `[[certificate]]`. SNI
+    /// selects among them. The first is the default, and also the client certificate.
     #[serde(default)]
     certificates: Vec<Spanned<Certificate>>,
-    /// Authorities of the peers' certificates. Default: the system's.
+    /// CA bundle that verifies the peers. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Files with revocation lists (CRL) of these authorities, PEM or DER, read again whenever they
-    /// change. Peers with a revoked certificate are refused. Default: `[]`.
+    /// Certificate revocation lists (PEM or DER), reread when they change. Default: `[]`.
     #[serde(default)]
     crl: Vec<Spanned<PathBuf>>,
-    /// Also refuses peers if an authority of their chain has no list, or only an expired one.
-    /// Default: `false`.
+    /// Also rejects a peer if a CA in its chain has no current CRL. Default: `false`.
     #[serde(default)]
     crl_strict: bool,
-    /// `"request"` asks clients for a certificate, `"require"` also refuses clients without a valid
+    /// `"request"` asks clients for a certificate, `"require"` also rejects clients without a valid
     /// one. Default: `"off"`.
     #[serde(default)]
     clients: ClientAuth,
-    /// Any client may show a certificate with only the usage `serverAuth`, as public authorities
-    /// issue them. Trunks with `tls-names` always may. Default: `true` without `ca`, else `false`.
+    /// Accepts client certificates with only the `serverAuth` usage, as public CAs issue them.
+    /// Trunks with `tls-names` always accept them. Default: `true` without `ca`, else `false`.
     server_certificates: Option<bool>,
-    /// Servers must show a certificate for the domain that was called (RFC 5922). `false` encrypts
-    /// without checking who the server is. Default: `true`.
+    /// Verifies that a server's certificate matches the called domain (RFC 5922). `false` encrypts
+    /// without authenticating the server. Default: `true`.
     #[serde(default = "yes")]
     verify: bool,
-    /// Or `"1.3"`. Default: `"1.2"`.
+    /// Minimum TLS version: `"1.2"` or `"1.3"`. Default: `"1.2"`.
     #[serde(default)]
     min_version: MinVersion,
 }
@@ -138,8 +135,8 @@ enum MinVersion {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct WebSocket {
-    /// Web pages whose scripts may connect, `"https://phone.example.com"`. Clients that send no
-    /// `Origin` are not browsers and may always connect. Default: any.
+    /// Allowed browser origins, such as `"https://phone.example.com"`. Clients that send no
+    /// `Origin` are always allowed. Default: any.
     origins: Vec<Spanned<String>>,
 }
 

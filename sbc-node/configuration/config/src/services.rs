@@ -30,22 +30,21 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// `[[lookup]]`
 ///
-/// A question to a service about a number, for every call (`use`) or from the script
-/// (`sbc.lookup`). It needs exactly one of `url`, `sql`, `ldap`, `redis`, `memcached`, `txt` and `enum`.
-/// `{1}`, `{2}` … in these texts stand for the arguments; for `use`, `{1}` is the number. A failing service delays
-/// a call by its `deadline` at most, and raises an alarm. Emergency calls are not looked up.
+/// Queries an external service, for every call (`use`) or from the script (`sbc.lookup`). Set
+/// exactly one of `url`, `sql`, `ldap`, `redis`, `memcached`, `txt` and `enum`. `{1}`, `{2}` …
+/// stand for the arguments; with `use`, `{1}` is the number. A failing service raises an alarm, and
+/// delays a call by `deadline` at most. Emergency calls skip lookups.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Lookup {
     /// Name for the script, logs and metrics.
     name: Spanned<String>,
-    /// `"caller-name"`: the caller's name (CNAM), shown to the other side; `"portability"`: the
-    /// routing number of the called one (LNP), written as `;rn=…;npdi`, which also decides its
-    /// price; an answer that is not a number is ignored, and raises an alarm; `"enum"`: the URI
-    /// that replaces the called number, if a route has its domain. Default: only for the script.
+    /// `"caller-name"`: sets the caller's display name (CNAM). `"portability"`: adds the routing
+    /// number (LNP) as `;rn=…;npdi`, and rates the call by it. `"enum"`: replaces the called number
+    /// with a URI, if a route matches its domain. Default: only for the script.
     #[serde(rename = "use")]
     what: Option<Use>,
-    /// Trunks whose calls `use` concerns. Default: all.
+    /// Trunks to whose calls `use` applies. Default: all.
     #[serde(default)]
     trunk: Vec<Spanned<String>>,
     /// `"https://HOST/PATH?number={1}"`, requested by GET. 404 and 204 mean that there is no
@@ -54,11 +53,9 @@ pub(super) struct Lookup {
     /// Member of a JSON answer, such as `"result.name"` or `"names.0"`. Default: the whole answer.
     #[serde(default)]
     answer: String,
-    /// PEM file of authorities for the certificate of `url`, `database` or `server`. Default: the
-    /// system's.
+    /// CA bundle (PEM) that verifies `url`, `database` or `server`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Signs requests to `url` ([applications.md](applications.md#signatures)); `${file:…}` keeps
-    /// it out of this file.
+    /// Signs requests to `url` ([applications.md](applications.md#signatures)).
     secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
@@ -67,8 +64,8 @@ pub(super) struct Lookup {
     sql: Option<Spanned<String>>,
     /// PostgreSQL or MySQL, as in `[registrar.sql]`.
     database: Option<Spanned<SecretText>>,
-    /// Questions to `database`, or to each `server` of LDAP or memcached, at the same time, 1 to 256,
-    /// each with a connection. Default: `16`.
+    /// Maximum connections to `database`, or to each LDAP or memcached `server`; 1 to 256. Default:
+    /// `16`.
     connections: Option<Spanned<usize>>,
     /// A filter for [LDAP or Active Directory](directory.md), such as `"(telephoneNumber={1})"`. Needs
     /// `server` and `base`.
@@ -79,13 +76,13 @@ pub(super) struct Lookup {
     scope: Option<Scope>,
     /// The attribute whose first value is the answer of `ldap`. Default: the DN of the entry.
     attribute: Option<Spanned<String>>,
-    /// Makes the answer all values of up to 16 entries, with this text between them. Default: none.
+    /// Returns all values of up to 16 entries, joined by this separator. Default: none.
     separator: Option<String>,
     /// The account for `ldap`: a DN or, in Active Directory, `"name@domain"`. Default: anonymous.
     bind_dn: Option<Spanned<String>>,
-    /// Its password, not empty; `${file:…}` keeps it out of this file.
+    /// Password for `bind-dn`; must not be empty.
     password: Option<Spanned<SecretText>>,
-    /// Servers with `ldap://` must switch to TLS before anything else. Default: `false`.
+    /// Requires STARTTLS on `ldap://` servers. Default: `false`.
     #[serde(default)]
     starttls: bool,
     /// Allows `password` to go to another machine without TLS. Default: `false`.
@@ -95,29 +92,28 @@ pub(super) struct Lookup {
     memcached: Option<Spanned<String>>,
     /// A command, such as `"GET blocked:{1}"`. Needs `server`.
     redis: Option<Spanned<String>>,
-    /// For `ldap`, up to 8 replicas in the order of preference: `"ldaps://HOST[:PORT]"` or `ldap://…`. For
-    /// `memcached`, up to 8 servers: `"HOST[:PORT]"` or the path of a socket. For `redis`,
-    /// `"redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"`, or `rediss://…` for TLS. Redis Cluster
-    /// needs one of its members or, in case that one fails, several.
+    /// For `ldap`, up to 8 replicas in the order of preference: `"ldaps://HOST[:PORT]"` or
+    /// `ldap://…`. For `memcached`, up to 8 servers: `"HOST[:PORT]"` or the path of a socket. For
+    /// `redis`, `"redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"`, or `rediss://…` for TLS. For Redis
+    /// Cluster, list one or more members.
     #[serde(default)]
     server: Vec<Spanned<SecretText>>,
-    /// `server` names sentinels (port 26379), which know the master by this name. User, password
-    /// and `DB` are those of Redis; the password may also be that of the sentinels.
+    /// Redis Sentinel master name. `server` then lists the sentinels (port 26379), with the user,
+    /// password and `DB` of Redis. The sentinels may share that password.
     sentinel: Option<String>,
     /// A name whose TXT record is the answer, such as `"{1}.reputation.example"`.
     txt: Option<Spanned<String>>,
-    /// Domain with the NAPTR records of numbers (RFC 6116), such as `"e164.arpa"`. For
-    /// `"portability"`, the answer's routing number counts (`rn`, RFC 4769).
+    /// ENUM domain (RFC 6116), such as `"e164.arpa"`. `"portability"` uses the answer's `rn`
+    /// parameter (RFC 4769).
     #[serde(rename = "enum")]
     zone: Option<Spanned<String>>,
-    /// Longest time for an answer. Default: `"500ms"`.
+    /// Lookup timeout. Default: `"500ms"`.
     deadline: Option<Spanned<Span>>,
-    /// The time for which an answer is kept; `"0s"` queries the service each time. Default:
-    /// `"60s"`.
+    /// Cache time for answers; `"0s"` disables caching. Default: `"60s"`.
     cache: Option<Span>,
-    /// Answers that are kept. Default: `100000`.
+    /// Maximum cached answers. Default: `100000`.
     max_entries: Option<Spanned<usize>>,
-    /// Questions to the service per second; further calls go on without an answer. Default: `1000`.
+    /// Maximum queries per second; excess calls continue without an answer. Default: `1000`.
     per_second: Option<Spanned<u32>>,
     /// The answer while the service fails. Default: none.
     fallback: Option<Box<str>>,
@@ -125,37 +121,37 @@ pub(super) struct Lookup {
 
 /// `[[application]]`
 ///
-/// An HTTP service that decides about the calls of routes with `control`, and may control live ones
+/// An HTTP service that routes the calls of routes with `control`, and can control live calls
 /// ([applications.md](applications.md)).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Application {
     /// Name for routes, logs and metrics.
     name: Spanned<String>,
-    /// `"https://HOST/PATH"`, which gets a JSON document by POST for each call.
+    /// `"https://HOST/PATH"`, which receives a JSON POST for each call.
     url: Spanned<UrlText>,
-    /// PEM file of authorities for its certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies `url`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Signs the requests; `${file:…}` keeps it out of this file.
+    /// Signs the requests.
     secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
-    /// Longest time for a decision; then the call takes its route. Default: `"500ms"`.
+    /// Timeout for a decision; the call then follows its route. Default: `"500ms"`.
     deadline: Option<Spanned<Span>>,
 }
 
 /// `[script]`
 ///
-/// A script in Lua 5.4 with functions for the steps of a call ([script.md](script.md)).
+/// A Lua 5.4 script with hooks for the steps of a call ([script.md](script.md)).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Script {
     /// The script.
     file: Spanned<PathBuf>,
-    /// The result for a request whose function fails: `"continue"`, or a status such as `"500"`.
-    /// Default: `"continue"`.
+    /// Action when a hook fails: `"continue"`, or reject with a status such as `"500"`. Default:
+    /// `"continue"`.
     on_error: Option<Spanned<String>>,
-    /// Most CPU time of one function, from its start or its last lookup. Default: `"5ms"`.
+    /// CPU time limit for a hook. It restarts after each lookup. Default: `"5ms"`.
     time_limit: Option<Spanned<Span>>,
     /// Memory of the script on each shard, 1 MiB to 1 GiB. Default: `16777216`.
     memory_bytes: Option<Spanned<usize>>,

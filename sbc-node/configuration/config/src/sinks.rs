@@ -20,39 +20,38 @@ use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
 
 /// `[[cdr.sink]]`
 ///
-/// A system that gets each CDR once; see [Billing systems](call-records.md#billing-systems). It
-/// needs exactly one of `url`, `database`, `radius`, `diameter` and `amqp`. While it is unreachable, records wait in
-/// the files of CDRs.
+/// Delivers CDRs to a [billing system](call-records.md#billing-systems). Set exactly one of `url`,
+/// `database`, `radius`, `diameter` and `amqp`. While the system is unreachable, CDRs wait in the
+/// CDR files.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Sink {
-    /// Name for logs, metrics, and the file with the position of the sink.
+    /// Name in logs, metrics and the sink's position file.
     name: Spanned<String>,
-    /// `"https://HOST/PATH"`, which gets a JSON array of records by POST.
+    /// `"https://HOST/PATH"`, which receives a JSON array of records by POST.
     url: Option<Spanned<UrlText>>,
-    /// PEM file of authorities for the certificate of `url`, `database` or `amqp`. Default: the system's.
+    /// CA bundle (PEM) that verifies `url`, `database` or `amqp`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Signs requests to `url`, or is shared with the RADIUS servers; `${file:…}` keeps it out of
-    /// this file.
+    /// Signs requests to `url`, or is the RADIUS shared secret.
     secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
     /// PostgreSQL or MySQL, as in `[registrar.sql]`. Needs `table` or `sql`.
     database: Option<Spanned<SecretText>>,
-    /// A table whose columns are named like fields of the records; others keep their defaults.
+    /// Table to insert into. Columns named like CDR fields are filled.
     table: Option<Spanned<String>>,
-    /// A statement instead; `$1` is a JSON array of records.
+    /// A statement instead of `table`; `$1` is a JSON array of CDRs.
     sql: Option<Spanned<String>>,
     /// `"ADDR:PORT"` of accounting servers (RFC 2866), in the order in which they are tried.
     #[serde(default)]
     radius: Vec<SocketAddr>,
-    /// The peers that get [accounting by Diameter Rf](charging.md#cdrs-rf).
+    /// Peers for [Diameter Rf accounting](charging.md#cdrs-rf).
     diameter: Option<Spanned<super::interconnect::Diameter>>,
     /// Sent as NAS-Identifier, the same on all nodes of a cluster. Default: `"sbc"`.
     nas_identifier: Option<Spanned<String>>,
     /// Time between two interim records of a call, for `radius` and `diameter`. Default: off.
     interim: Option<Spanned<Span>>,
-    /// For each call that nobody answered, RADIUS gets a Stop with 0 seconds, and Diameter an event record.
+    /// Also reports unanswered calls: as a RADIUS Stop with 0 seconds, or a Diameter event record.
     /// Default: `false`.
     #[serde(default)]
     unanswered: bool,
@@ -62,8 +61,8 @@ pub(super) struct Sink {
     amqp: Vec<Spanned<SecretText>>,
     /// The exchange of `amqp`, which must exist. Default: `"amq.topic"`.
     exchange: Option<Spanned<String>>,
-    /// `amqp` gets [events](applications.md#events) instead of CDRs: those whose kinds begin like one of these,
-    /// such as `["call", "alarm"]`, or all with `""`. Default: none.
+    /// Publishes [events](applications.md#events) to `amqp` instead of CDRs. List prefixes of event
+    /// kinds, such as `["call", "alarm"]`, or `""` for all. Default: none.
     #[serde(default)]
     events: Vec<Spanned<String>>,
 }

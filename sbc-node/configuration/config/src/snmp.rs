@@ -26,8 +26,7 @@ pub(super) struct Snmp {
     /// The `agentXSocket` of `snmpd`: the path of a Unix socket, or `"tcp:HOST:PORT"`.
     /// Default: `"/var/agentx/master"`.
     agentx: Option<Spanned<String>>,
-    /// The OID below which all objects and traps are, in numbers.
-    /// Default: `"1.3.6.1.4.1.8072.9999.9999.5060"`.
+    /// Numeric base OID of all objects and traps. Default: `"1.3.6.1.4.1.8072.9999.9999.5060"`.
     root: Option<Spanned<String>>,
 }
 

@@ -12,23 +12,26 @@ use super::services;
 
 /// `[speech]`
 ///
-/// Speaks the [`<Say>` of bots](bot-webhook.md#speech), by either a `command` or a `url`. Without this section
-/// `<Say>` is skipped. It stays in the node's own file, so that no change by the API can name a program.
+/// Text-to-speech for a [bot's `<Say>`](bot-webhook.md#speech), through `command` or `url`. Without
+/// this section, `<Say>` is skipped. Only the node's own file can set it, so that API clients
+/// cannot run programs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Speech {
-    /// A program and its arguments, such as `["espeak-ng", "-v", "{language}", "--stdin", "--stdout"]`. It
-    /// reads the text and writes WAV or MP3. `{language}` and `{voice}` stand for those of the `<Say>`.
+    /// A program and its arguments, such as
+    /// `["espeak-ng", "-v", "{language}", "--stdin", "--stdout"]`. It reads the text and writes WAV
+    /// or MP3. `{language}` and `{voice}` come from the `<Say>`.
     command: Option<Spanned<Vec<String>>>,
-    /// A service that gets `{"text": …, "language": …, "voice": …}` by POST, and returns WAV or MP3.
+    /// A service that receives `{"text": …, "language": …, "voice": …}` by POST, and returns WAV or
+    /// MP3.
     url: Option<Spanned<UrlText>>,
-    /// PEM file of authorities for its certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies `url`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Key of `Sbc-Signature`. Default: none.
     secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`. Default: none.
     token: Option<Spanned<SecretText>>,
-    /// The language of a `<Say>` that names none. Default: `"en-US"`.
+    /// Language for a `<Say>` that specifies none. Default: `"en-US"`.
     language: Option<String>,
 }
 

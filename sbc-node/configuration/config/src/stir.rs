@@ -13,35 +13,32 @@ use sbc_policy::stir::{Key, KeyConfig, Policy, VerifierConfig};
 
 /// `[stir]`
 ///
-/// STIR/SHAKEN (RFC 8224, RFC 8588): signs the caller's identity, towards trunks with `signed`, and
-/// verifies the callers of the trunks in `verify`. See [stir-shaken.md](stir-shaken.md).
+/// STIR/SHAKEN (RFC 8224, RFC 8588): signs calls to trunks with `signed`, and verifies calls from
+/// the trunks in `verify`. See [stir-shaken.md](stir-shaken.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Stir {
     /// PEM file with the provider's private key (EC, curve P-256).
     key: Option<Spanned<PathBuf>>,
-    /// URL at which others find its certificate.
+    /// Public URL of the signing certificate.
     certificate: Option<Spanned<UrlText>>,
     /// Trunks whose calls are verified. Default: `[]`.
     #[serde(default)]
     verify: Vec<Spanned<String>>,
-    /// PEM file with the authorities that providers' certificates must chain to. Needed by
-    /// `verify`.
+    /// Trusted STIR/SHAKEN root CAs (PEM). Needed by `verify`.
     authorities: Option<Spanned<PathBuf>>,
-    /// Files with revocation lists (CRL) for providers' certificates, PEM or DER, read again
-    /// whenever they change. The signer of an indirect list must be in `authorities`. Default:
-    /// `[]`.
+    /// Revocation lists (PEM or DER) for providers' certificates, reread when they change. The
+    /// signer of an indirect CRL must be in `authorities`. Default: `[]`.
     #[serde(default)]
     crl: Vec<Spanned<PathBuf>>,
-    /// Also distrusts certificates whose authority has no list, or only an expired one. Default:
-    /// `false`.
+    /// Also distrusts certificates whose CA has no current CRL. Default: `false`.
     #[serde(default)]
     crl_strict: bool,
     /// Hosts that certificates may be fetched from; `*.example.com` for all names below. Needed by
     /// `verify`.
     #[serde(default)]
     hosts: Vec<Box<str>>,
-    /// PEM file of authorities for the web servers of these hosts. Default: the system's.
+    /// CA bundle (PEM) for HTTPS to `hosts`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Calls without a signature: `"pass"` marks them as not validated, `"refuse"` answers 428.
     /// Default: `"pass"`.

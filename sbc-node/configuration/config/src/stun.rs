@@ -11,20 +11,20 @@ use sbc_edge::transport::stun_server::StunConfig;
 
 /// `[stun]`
 ///
-/// A STUN server on its own ports (RFC 8489, only binding over UDP). Changes need a restart. The
-/// SIP ports answer binding requests without it.
+/// A STUN server on dedicated ports (RFC 8489, UDP binding requests only). Changes need a restart.
+/// The SIP ports answer STUN even without this section.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Stun {
-    /// `"ADDR:PORT"`, one or a list; the usual port is 3478. `0.0.0.0` and `[::]` are not allowed,
-    /// because an answer must leave from the address that the request went to.
+    /// One or more `"ADDR:PORT"`, usually port 3478. `0.0.0.0` and `[::]` are not allowed.
     listen: Vec<Spanned<SocketAddr>>,
-    /// Answers per second to one address (IPv6: one /64); twice as many at once. Default: `10`.
+    /// Responses per second to one address (IPv6: one /64), with bursts of twice as many. Default:
+    /// `10`.
     per_source: Option<Spanned<u32>>,
-    /// Answers per second in all. Default: `10000`.
+    /// Total responses per second. Default: `10000`.
     per_second: Option<Spanned<u32>>,
-    /// Sources whose rate is known at once, 1000 at least. Only `per-second` limits further ones.
-    /// Default: `65536`.
+    /// Maximum sources tracked for `per-source`, at least 1000. Only `per-second` limits the
+    /// others. Default: `65536`.
     max_sources: Option<Spanned<usize>>,
 }
 

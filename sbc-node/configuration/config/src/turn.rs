@@ -15,15 +15,14 @@ const URLS_MAX: usize = 8;
 
 /// `[registrar.turn]`
 ///
-/// TURN servers for browsers behind a firewall that blocks UDP; see [TURN](phones.md#turn). The API gives them
-/// to a web application with the credentials of a user, so this needs `ephemeral-secrets`.
+/// [TURN](phones.md#turn) servers for browsers whose firewall blocks UDP. The API returns them with
+/// a user's time-limited credentials, so this needs `ephemeral-secrets`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Turn {
     /// 1 to 8 URLs such as `"turns:turn.example.com:443?transport=tcp"` (RFC 7065).
     urls: Vec<Spanned<String>>,
-    /// The secret that these servers have for time-limited credentials: `static-auth-secret` of coturn.
-    /// `${file:…}` keeps it out of this file.
+    /// The TURN servers' shared secret (`static-auth-secret` in coturn).
     secret: Spanned<SecretText>,
 }
 

@@ -20,8 +20,7 @@ use super::raw;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Xcap {
-    /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
-    /// `certificate` and `key`, or `certificate-name`.
+    /// `"ADDR:PORT"`. A non-loopback address needs `certificate` and `key`, or `certificate-name`.
     listen: Spanned<SocketAddr>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,

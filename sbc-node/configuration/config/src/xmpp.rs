@@ -31,17 +31,17 @@ pub struct XmppConfig {
 
 /// `[trunk.xmpp]`
 ///
-/// The trunk leads to an XMPP server, as its component ([xmpp.md](xmpp.md)). It then has no `interface` and no
-/// `peers`.
+/// Connects the trunk to an XMPP server as an external component ([xmpp.md](xmpp.md)), instead of
+/// `interface` and `peers`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Xmpp {
-    /// `"HOST:PORT"` at which the server takes components, usually port 5347.
+    /// `"HOST:PORT"` of the server's component listener, usually port 5347.
     server: Spanned<String>,
-    /// The connection begins with TLS. The server's certificate must name its HOST. Default: `false`.
+    /// Connects with direct TLS. The server's certificate must match HOST. Default: `false`.
     #[serde(default)]
     tls: bool,
-    /// PEM file of authorities for that certificate. Default: the system's.
+    /// CA bundle (PEM) that verifies the server. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// The component's domain in the server. XMPP users know the SIP user 10 as `10@COMPONENT`.
     component: Spanned<String>,
@@ -49,8 +49,9 @@ pub(super) struct Xmpp {
     secret: Spanned<SecretText>,
     /// The XMPP domains whose users may use the gateway, and can be reached by it.
     domains: Spanned<Vec<Spanned<String>>>,
-    /// The domain of the SIP users that the component stands for. Users of other domains get 403. Default: the
-    /// registrar's first domain, or else `component`; needed with several tenants.
+    /// The domain of the SIP users behind the component. Users of other domains are rejected
+    /// with 403. Default: the registrar's first domain, or else `component`; needed with several
+    /// tenants.
     sip_domain: Option<Spanned<String>>,
 }
 

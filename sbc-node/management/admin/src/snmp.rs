@@ -70,8 +70,7 @@ impl Source for SubagentLink {
             ("dropped", stats.traps.dropped),
         ] {
             samples! { out;
-                /// Traps that `snmpd` has taken (`sent`) or `refused`, and those `dropped` from a
-                /// full queue.
+                /// SNMP traps: `sent`, `refused` by `snmpd`, or `dropped` from a full queue.
                 counter "sbc_snmp_traps" {result} = count;
             }
         }

@@ -168,7 +168,7 @@ impl Source for Archive {
         samples! { out;
             /// The size of this node's copies of CDR files.
             gauge "sbc_cdr_copies_bytes" = &self.copying.bytes;
-            /// The part of this node's CDR files that no other reachable node has.
+            /// Bytes of this node's CDR files with no copy on another reachable node.
             gauge "sbc_cdr_uncopied_bytes" = &self.copying.uncopied_bytes;
             /// Copies of CDR files that could not be fetched, stored or deleted.
             counter "sbc_cdr_copy_errors" = &self.copying.errors;

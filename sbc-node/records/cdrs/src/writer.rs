@@ -118,7 +118,7 @@ impl Source for CdrStats {
             counter "sbc_cdr_lost" = &self.lost;
             /// Failed CDR writes.
             counter "sbc_cdr_errors" = &self.errors;
-            /// CDRs written without the kernel's last counters.
+            /// CDRs written without the kernel relay's final packet counts.
             counter "sbc_cdr_incomplete" = &self.incomplete;
             /// CDRs that wait for the disk.
             gauge "sbc_cdr_queued" = &self.queued;

@@ -21,15 +21,15 @@
 macro_rules! cdr_fields {
     ($then:ident) => {
         $then! {
-            /// One call attempt, from its INVITE to its end.
+            /// One call with all its attempts, from its INVITE to its end.
             CallRecord(&(cdr, node, objects) in (&Cdr, &str, Option<&str>)) {
-                /// Id of the call in the whole cluster: in logs, in `sbcctl calls show` and in traces.
+                /// Cluster-wide call ID, as used in logs, `sbcctl calls show` and traces.
                 [routing] call: String = cdr.call,
                 /// The node that wrote the record.
                 [routing] node: String = node,
                 /// The time of the INVITE.
                 [times] started: Option<Utc> = Utc(cdr.started_ms),
-                /// The time at which the caller got the first 18x.
+                /// The time of the first 18x to the caller.
                 [times] ringing: Option<Utc> = cdr.ringing_ms.map(Utc),
                 /// The time of the answer.
                 [billing] answered: Option<Utc> = cdr.answered_ms.map(Utc),
@@ -41,9 +41,9 @@ macro_rules! cdr_fields {
                 [billing] duration_ms: u64 = cdr.duration_ms(),
                 /// The Request-URI as the caller sent it. A password or push token (`pn-prid`) is replaced by `x`.
                 [routing] dialled: String = cdr.dialled,
-                /// The URI of From, treated like `dialled`.
+                /// The From URI, masked like `dialled`.
                 [routing] from: String = cdr.from,
-                /// The URI of To, treated like `dialled`.
+                /// The To URI, masked like `dialled`.
                 [routing] to: String = cdr.to,
                 /// The leg of the caller.
                 [routing] a: Leg = cdr.a,
@@ -51,9 +51,9 @@ macro_rules! cdr_fields {
                 [routing] b: Option<Leg> = cdr.b,
                 /// The targets in the order in which they were tried.
                 [routing] attempts: Vec<Attempt> = cdr.attempts,
-                /// The status of the final response that the caller got; 200 for an answered call.
+                /// The final status sent to the caller; 200 for an answered call.
                 [end] status: u16 = cdr.status,
-                /// The phrase of that response. `(not sent)` in it means that the SBC kept silent.
+                /// The reason phrase. It contains `(not sent)` if the SBC sent no response.
                 [end] reason: String = cdr.reason,
                 /// The party that ended the call.
                 [end] ended_by: Option<EndedBy> = cdr.ended_by.as_str(),
@@ -65,19 +65,19 @@ macro_rules! cdr_fields {
                 [media] codecs: Vec<String> = cdr.codecs,
                 /// An entry for each stream.
                 [media] media: Vec<Stream> = cdr.media,
-                /// Whether the cluster held the call before its answer went to the caller.
+                /// Whether the call was replicated before the caller received the answer.
                 [routing] protected: bool = cdr.replicated,
                 /// The number as the caller dialled it: user part of the Request-URI.
                 [billing] dialled_number: Option<String> = names::number(&cdr.dialled).unwrap_or(""),
-                /// The number that the last target got, after `translate-in`, `strip`, `prepend` and
+                /// The number sent to the last target, after `translate-in`, `strip`, `prepend` and
                 /// `translate-out`.
                 [billing] called_number: Option<String> = known(&cdr.billing.number),
-                /// Name of the route that took the call; `route-N` if it has no name.
+                /// Name of the matching route; `route-N` if it has no name.
                 [billing] route: Option<String> = known(&cdr.billing.route),
-                /// The trunk by which the call left, or was last tried.
+                /// The outbound trunk that answered or was tried last.
                 [billing] trunk: Option<String> = cdr.last_trunk(),
-                /// Address of record of the registered user who called. If a phone forwarded the call to the last
-                /// target, its user instead. `null` for other calls from trunks.
+                /// AOR of the registered user who called, or whose phone forwarded the call to the
+                /// last target. `null` for other calls from trunks.
                 [billing] user: Option<String> = cdr.billing.user,
                 /// Address of record of the registered user who was called first. `null` for other calls.
                 [billing] called_user: Option<String> = cdr.billing.called_user,
@@ -86,54 +86,59 @@ macro_rules! cdr_fields {
                 /// The reason for the end, as a sentence: `the caller hung up`, `refused here: every trunk of the
                 /// route is down, disabled or full (route out, trunk alpha is disabled)`.
                 [end] hangup: Option<String> = cdr.hangup(),
-                /// The reason why no target was tried, or why the call could not go where it was forwarded.
+                /// The reason why the SBC rejected the call without trying a target, or could not
+                /// forward it.
                 [end] refusal: Option<RejectCause> = cdr.refused.as_ref().map(|refused| refused.cause.as_str()),
-                /// `call` of the call that this one continues after a transfer (`transfers = "carry-out"`).
+                /// After a local transfer (`transfers = "carry-out"`): the `call` ID of the
+                /// original call.
                 [routing] transfer_of: Option<String> = cdr.billing.transfer_of,
                 /// The times at which other nodes took the call over.
                 [routing] takeovers: Vec<Utc> = List(cdr.billing.takeovers.iter().copied().map(Utc)),
-                /// Address of the node that answered the call, if the node that wrote the record had taken it over.
-                /// It is NAS-IP-Address in RADIUS.
+                /// After a takeover: the address of the node that answered the call. RADIUS
+                /// receives it as NAS-IP-Address.
                 [routing] nas: Option<IpAddr> = cdr.billing.nas,
-                /// An entry for each file and each dialog with a recorder, and for each that could not begin
-                /// ([recording.md](recording.md)). A takeover, or a start after a stop, begins further ones.
+                /// One entry per recording file or SIPREC session, including failed ones
+                /// ([recording.md](recording.md)). A takeover or a restart of the recording adds
+                /// entries.
                 [recordings] recordings: Vec<Recording> = List(cdr.recordings.iter().map(|part| (part, objects))),
                 /// The display name in From; `null` if there is none.
                 [routing] from_name: Option<String> = known(&cdr.from_name),
                 /// The values that the script has written by `req.record` ([script.md](script.md)), such as
                 /// `{"account":"7"}`.
                 [billing] fields: BTreeMap<String, String> = cdr.billing.fields,
-                /// The address and port that the INVITE came from. Absent after a transfer, for a call that the SBC
-                /// began, and for one that was taken over from or by an earlier release.
+                /// Source address and port of the INVITE. Absent after a transfer, and for calls
+                /// that the SBC originated.
                 [routing] source: Option<SocketAddr> = IfAny(cdr.billing.source.map(|(_, address)| address)),
                 /// With `source`: `udp`, `tcp`, `tls`, `ws`, `wss` or `sctp`.
                 [routing] transport: Option<String> = IfAny(cdr.billing.source.map(|(by, _)| by.as_str())),
-                /// `true` if the call [ends where an outage began](#after-an-outage). `cause` then says how the SBC
-                /// cleared it later. Absent for other calls.
+                /// `true` if the end time was
+                /// [set back to the start of an outage](#after-an-outage). `cause` says how the SBC
+                /// cleared the call later. Otherwise absent.
                 [end] silent_after_outage: bool = IfAny(cdr.billing.silent_since_ms.map(|_| true)),
                 /// The targets in the 302 of a [redirected](redirect-server.md) call, best first. Absent for other
                 /// calls.
                 [routing] contacts: Vec<Contact> = IfAny(filled(&cdr.billing.contacts)),
-                /// For an answered call with a [voice bot](bots.md), the time since the last takeover. Absent for
-                /// other calls.
+                /// Statistics of an answered [voice bot](bots.md) call, counted since the last
+                /// takeover. Absent for other calls.
                 [bots] bot: Option<Bot> = IfAny(cdr.bot.as_ref()),
-                /// For a call that has come to a [queue or park slot](queues.md). Once a party takes the caller,
-                /// they talk in a second call, whose `transfer_of` is the first. Absent for other calls.
+                /// The wait in a [queue or park slot](queues.md). The conversation that follows is
+                /// a second call, whose `transfer_of` points to this one. Absent for other calls.
                 [queues] queue: Option<Queue> = IfAny(cdr.queue()),
-                /// The route, trunks or rule behind `refusal`, as a phrase: `route out, trunk alpha is full`.
-                /// Absent if there is no more to say.
+                /// The route, trunks or rule that caused `refusal`, if known:
+                /// `route out, trunk alpha is full`.
                 [end] refusal_detail: Option<String> = IfAny(cdr.grounds().map(ToString::to_string)),
                 /// The limit behind `refusal`. Absent if no limit was reached.
                 [end] limit: Option<Limit> = IfAny(cdr.grounds().and_then(|about| about.limit.as_ref())),
                 /// With the refusal `no-trunk`, each trunk of the route. Otherwise absent.
                 [end] unusable_trunks: Vec<UnusableTrunk>
                     = IfAny(cdr.grounds().and_then(|about| filled(&about.unusable_trunks))),
-                /// With the refusal `blocked`, the calls that the route blocks. Absent if it takes any caller.
+                /// With the refusal `blocked`: the scope of the block. Absent if it applies to all
+                /// callers.
                 [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
                 /// `true` if the caller has asked for privacy (RFC 3323). Absent for other calls.
                 [routing] withheld: bool = IfAny(cdr.billing.is_withheld.then_some(true)),
-                /// `true` if a user of another [tenant](../guides/tenants.md) than that of `called_user` was
-                /// reached. Absent for other calls.
+                /// `true` if the call reached a user outside the [tenant](../guides/tenants.md) of
+                /// `called_user`. Otherwise absent.
                 [routing] left_tenant: bool = IfAny(cdr.billing.has_left_tenant.then_some(true)),
                 /// `icid-value` of the call's [P-Charging-Vector](headers.md#p-charging-vector). Absent for a call
                 /// without one.
@@ -147,7 +152,7 @@ macro_rules! cdr_fields {
                     = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.transit_ioi.as_deref())),
                 /// The name of the node that answered the call. Absent unless the call was taken over.
                 [routing] first_node: Option<String> = IfAny(cdr.billing.first_node.as_deref()),
-                /// Makes this the [record of an SMS](sms-rules.md#records). Absent for calls.
+                /// Present only in the [record of an SMS](sms-rules.md#records).
                 [texts] sms: Option<Sms> = IfAny(cdr.billing.sms.as_ref()),
                 /// The trunks of the route that were not tried because they were disabled, full or down; 16 at
                 /// most. Absent if there were none, with the refusal `no-trunk`, and after a takeover.
@@ -156,14 +161,14 @@ macro_rules! cdr_fields {
 
             /// An SMS
             Sms(text in CdrText) {
-                /// The end of the text.
+                /// The outcome of the SMS.
                 fate: TextFate = text.fate.as_str(),
-                /// The short messages to bill: those that the centre has taken, or has not confirmed. It is 0 in
-                /// the record of a receipt, and for a text from the centre.
+                /// Billable segments: those that the SMSC accepted or left unconfirmed. 0 for a
+                /// receipt or an inbound SMS.
                 parts: u32 = text.parts,
                 /// The status behind a failure, such as `EsmeRinvdstadr` or `404`. Otherwise `null`.
                 said: Option<String> = text.said,
-                /// In the record of a receipt, `call` of the text's own record. Otherwise `null`.
+                /// For a delivery receipt: the `call` ID of the original SMS. Otherwise `null`.
                 receipt_of: Option<String> = text.receipt_of,
             }
 
@@ -183,8 +188,8 @@ macro_rules! cdr_fields {
                 media_address: Option<IpAddr> = leg.media,
                 /// The address in the SBC's SDP to the peer.
                 our_media_address: Option<IpAddr> = leg.our_media,
-                /// The number of times that the peer sent its last 200 again, although the SBC had sent an ACK to
-                /// `peer`. Absent if it never did.
+                /// Retransmissions of the peer's last 200 after the SBC had sent its ACK. Absent if
+                /// there were none.
                 repeated_answers: Option<u32>
                     = IfAny((leg.repeated_answers > 0).then_some(u32::from(leg.repeated_answers))),
             }
@@ -202,8 +207,8 @@ macro_rules! cdr_fields {
                 /// The reason why the target did not take the call, as a sentence: `the name sip.example.net does
                 /// not resolve`, `answered 486 Busy Here`. `null` if it took the call.
                 failure: Option<String> = attempt.failure(),
-                /// The target's explanation of its refusal: its own phrase, and its `Reason` and `Warning` headers.
-                /// `null` if it said no more than the status.
+                /// The target's own reason phrase and its `Reason` and `Warning` headers. `null` if
+                /// they add nothing to the status.
                 said: Option<String> = attempt.said,
                 /// With the cause `full`, the limit that was reached. Otherwise absent.
                 limit: Option<Limit> = IfAny(cause.as_ref().and_then(AttemptCause::limit)),
@@ -219,13 +224,13 @@ macro_rules! cdr_fields {
 
             /// A limit
             Limit(limit in LimitReached) {
-                /// The key in the configuration, such as `max-calls`.
+                /// The setting, such as `max-calls`.
                 setting: String = limit.setting,
-                /// The value of the key at that time, as the configuration spells it.
+                /// The setting's value at that time.
                 value: String = limit.value,
-                /// The part of the value that the node could use, if the cluster had given it less than all.
+                /// This node's share of a cluster-wide limit, if less than the whole value.
                 share: Option<String> = limit.share,
-                /// The owner of the key, such as `trunk carrier`.
+                /// The object with that setting, such as `trunk carrier`.
                 of: String = limit.of,
             }
 
@@ -285,7 +290,8 @@ macro_rules! cdr_fields {
                 round_trip_ms: Option<u64> = quality.and_then(|quality| quality.round_trip_ms),
                 /// The transcoding of this side's audio, as in `opus to PCMA`; `null` without transcoding.
                 converted: Option<String> = sent.converted.map(|transcoding| transcoding.to_string()),
-                /// For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway). Otherwise `null`.
+                /// On the T.38 side of a fax through the [gateway](audio.md#t38-gateway): the fax
+                /// result. Otherwise `null`.
                 fax: Option<Fax> = sent.fax,
                 /// `true` if this side sent nothing and the last SDPs expected nothing, as in a paging call or on hold.
                 /// Otherwise absent.
@@ -316,34 +322,36 @@ macro_rules! cdr_fields {
                 reconnections: u64 = report.reconnections,
                 /// The audio that was [dropped](bot-protocol.md#audio-in-time), in both directions.
                 dropped_ms: u64 = report.dropped_ms,
-                /// The code of the last WebSocket that ended before the call did: the bot's own, 1006 if the
-                /// connection broke or fell silent, 1002 for an invalid frame, 1009 for a message that is too
-                /// large. Otherwise `null`.
+                /// Close code of the last WebSocket that ended during the call: the bot's own, 1006
+                /// for a broken or silent connection, 1002 for an invalid frame, 1009 for an
+                /// oversized message. Otherwise `null`.
                 close_code: Option<u16> = report.close_code,
-                /// Whether the SBC gave the bot up.
+                /// Whether the SBC gave up on the bot's connection.
                 lost: bool = report.is_lost,
-                /// The [fault](bot-webhook.md#faults) that has ended the call's TwiML, or else the first one that
-                /// was skipped. Otherwise absent.
+                /// The [error](bot-webhook.md#faults) that ended the call's TwiML, or else the
+                /// first error that was skipped. Otherwise absent.
                 script_fault: Option<String> = IfAny(report.script_fault.as_ref().map(|it| it.as_str())),
-                /// With the detection of answering machines, its last verdict, such as `human` or
+                /// Last result of answering machine detection, such as `human` or
                 /// `machine_end_beep`. Otherwise absent.
                 answered_by: Option<String> = IfAny(report.answered_by.map(|by| by.as_str())),
-                /// The fault of the bot's first bad message, as a phrase; `null` if it sent none.
+                /// The error in the bot's first invalid message; `null` if there was none.
                 mistake: Option<String> = report.mistake,
             }
 
             /// A wait
             Queue((visit, wait_ms) in (QueueVisit, u64)) {
-                /// Address of the queue or slot. If its `fallback` is another queue, that of the last one.
+                /// Address of the queue or park slot. After a `fallback` to another queue, the last
+                /// queue.
                 name: String = visit.queue,
-                /// The time that the caller has waited there, with the greeting; 0 in an `offer`.
+                /// The caller's waiting time, including the greeting; 0 for the outcome `offer`.
                 wait_ms: u64 = wait_ms,
-                /// Address of the agent or user who has taken the caller, or whom an `offer` has called. Otherwise
-                /// `null`.
+                /// The agent or user who answered the caller, or who was rung in an `offer`.
+                /// Otherwise `null`.
                 agent: Option<String> = visit.agent,
-                /// The end of the wait.
+                /// The outcome of the wait.
                 outcome: QueueOutcome = visit.outcome.as_str(),
-                /// The queues that have sent the call on to this one without letting it wait. Absent if none has.
+                /// Earlier queues that passed the call on without letting it wait. Absent if there
+                /// were none.
                 turned_away: Vec<QueueRefusal> = IfAny(filled(&visit.turned_away)),
             }
 
@@ -351,7 +359,7 @@ macro_rules! cdr_fields {
             QueueRefusal((queue, outcome) in (Arc<str>, QueueOutcome)) {
                 /// Address of the queue.
                 name: String = queue,
-                /// Its reason, as in `queue`.
+                /// The reason, with the same values as in `queue`.
                 outcome: QueueOutcome = outcome.as_str(),
             }
 
@@ -379,7 +387,7 @@ macro_rules! cdr_fields {
                 cause: Option<RecordingFailure> = part.failure.map(|failure| failure.as_str()),
                 /// That reason as a sentence.
                 failure: Option<String> = part.failure.map(|failure| failure.words()),
-                /// The response with which a recorder refused.
+                /// The status with which a recorder rejected the session.
                 status: Option<u16> = part.status,
                 /// The object that the file is [moved](recording-storage.md#s3-compatible-storage) to, as
                 /// `s3://BUCKET/KEY`; `null` for a recorder, and without `[recording.s3]`.

@@ -20,31 +20,31 @@ words! {
     /// The fate of an SMS.
     #[derive(Copy)]
     TextFate -> &'static str {
-        /// The centre has taken all its parts.
+        /// The SMSC accepted all segments.
         Submitted = "submitted" => "the message centre has taken the text",
-        /// The centre has not responded to a part, and may have sent it.
+        /// The SMSC did not respond to a segment, but may have sent it.
         Unconfirmed = "unconfirmed" => "the message centre has not confirmed the text",
-        /// The centre has refused a part for good, or again and again.
+        /// The SMSC rejected a segment permanently or repeatedly.
         Refused = "refused" => "the message centre has refused the text",
-        /// It has waited too long for the centre or for its user.
+        /// The SMS waited too long for the SMSC or the recipient.
         Expired = "expired" => "the text has waited too long",
-        /// The charging system has not paid for it, so it was not accepted.
+        /// The charging system granted no credit, so the SMS was rejected.
         NoCredit = "no-credit" => "the text had no credit",
-        /// By the centre's receipts, all its parts have arrived.
+        /// Delivery receipts confirm all segments.
         Delivered = "delivered" => "the text was delivered",
-        /// By a receipt of the centre, a part has not arrived.
+        /// A delivery receipt reports a failed segment.
         Undelivered = "undelivered" => "the text was not delivered",
-        /// It came from the centre. A phone or a trunk has taken it, or it is stored for its user.
+        /// An inbound SMS was delivered to a phone or trunk, or stored for its user.
         Received = "received" => "the text was received",
-        /// It came from the centre, and its target has refused it.
+        /// The target rejected an inbound SMS.
         Dropped = "dropped" => "the text has found no user",
     }
 
     /// The reason why the SBC ended or refused a call by itself.
     #[derive(Copy)]
     EndCause -> &'static str {
-        /// Refused before any target was tried: `hangup` says why (unknown source, no route, a limit, wrong
-        /// password, a bad request).
+        /// Rejected before any target was tried: `hangup` says why (unknown source, no route, a
+        /// limit, wrong password, a bad request).
         Refused = "refused" => "refused here",
         /// The answer was never acknowledged: no ACK within 64·T1.
         NoAck = "no-ack" => "the caller never acknowledged the answer (no ACK)",
@@ -54,14 +54,13 @@ words! {
         MediaTimeout = "media-timeout" => "no media from either side",
         /// The call reached `max-duration`.
         DurationLimit = "duration-limit" => "the longest allowed duration was reached",
-        /// A side no longer knows the call, or does not answer: a request inside the dialog got 481, 408 or
-        /// nothing.
+        /// An in-dialog request was answered with 481 or 408, or timed out.
         PeerGone = "peer-gone" => "a side no longer knows the call or does not answer",
         /// `sbcctl calls hangup`, or the same by gRPC.
         Operator = "operator" => "ended by an operator",
         /// The node was stopped and its drain time was over.
         Shutdown = "shutdown" => "the node was stopped",
-        /// The floating address of the call left its node, and the call could not follow.
+        /// The call's virtual IP moved to another node, and the call could not follow.
         AddressMoved = "address-moved" => "its address moved to another node, and it could not follow",
         /// Nobody answered in time.
         SetupTimeout = "setup-timeout" => "nobody answered in time",
@@ -69,26 +68,27 @@ words! {
         Unreachable = "unreachable" => "no target could be reached",
         /// The two sides have no media in common, or no port was left.
         Media = "media" => "the two sides have no media in common",
-        /// The media of a side could not be encrypted as agreed: it showed another certificate than its SDP, or its
-        /// SRTP keys were lost when all nodes of the cluster were down.
+        /// Media encryption failed: a peer's certificate did not match its SDP fingerprint, or the
+        /// SRTP keys were lost while all nodes were down.
         MediaSecurity = "media-security" => "a side's media could not be encrypted as agreed",
         /// A side transferred the call. The CDR whose `transfer_of` is this `call` shows how it went on.
         Transferred = "transferred" => "the call was transferred",
-        /// The process died, and the next one wrote the record. `ended` is the time of the last note before that.
+        /// The process died, and the record was written after the restart. `ended` is the last time
+        /// that the call was known to be up.
         Crash = "crash" => "the node died during the call",
-        /// The caller dialled a feature code, and the SBC has carried it out.
+        /// The SBC executed a feature code that the caller dialled.
         FeatureCode = "feature-code" => "a feature code was carried out",
-        /// The caller got its targets in a 302, see `contacts`.
+        /// The caller was redirected with a 302; see `contacts`.
         Redirected = "redirected" => "redirected",
-        /// The call must be recorded, and its recording could not begin: the caller got 503.
+        /// A required recording could not start, so the call was rejected with 503.
         NotRecorded = "not-recorded" => "the required recording could not begin",
-        /// The call must be recorded, and its recording broke off.
+        /// A required recording was interrupted.
         RecordingLost = "recording-lost" => "the required recording broke off",
         /// The connection to a [voice bot](bots.md) was lost, and `on-loss` is not set or has failed.
         BotLost = "bot-lost" => "the bot was lost",
         /// The caller had to leave a [queue](queues.md), and its `fallback` is not set or has failed.
         NoAgent = "no-agent" => "no agent of the queue took the call",
-        /// The caller has asked its [queue](queues.md) to call back, and was promised that.
+        /// The caller requested a callback from a [queue](queues.md).
         Callback = "callback" => "the caller asked to be called back",
         /// A [prepaid call](charging.md#prepaid-calls-ro) got no credit, or has used it up.
         NoCredit = "no-credit" => "the prepaid call had no credit",
@@ -105,33 +105,33 @@ words! {
         UnknownSource = "unknown-source" => "no trunk has this source",
         /// An operator has disabled the caller's trunk.
         TrunkDisabled = "trunk-disabled" => "the caller's trunk is disabled",
-        /// No route fits the call.
+        /// No route matches the call.
         NoRoute = "no-route" => "no route fits the call",
-        /// A route refuses the number or the caller on purpose.
+        /// A route blocks the number or the caller.
         Blocked = "blocked" => "a route blocks it",
         /// The caller's number is among the blocked callers.
         BlockedCaller = "blocked-caller" => "the caller is blocked",
         /// Every trunk of the target is down, disabled or full.
         NoTrunk = "no-trunk" => "every trunk of the route is down, disabled or full",
-        /// A limit of calls at the same time is reached.
+        /// A concurrent call limit is reached.
         MaxCalls = "max-calls" => "the limit of calls is reached",
         /// A limit of new calls per second is reached.
         MaxCps = "max-cps" => "the limit of new calls per second is reached",
         /// A phone gave a wrong user name or password.
         WrongPassword = "wrong-password" => "wrong user name or password",
-        /// The external system for users gives no answer.
+        /// The user database or RADIUS server did not answer.
         NoUserDirectory = "no-user-directory" => "the user database or RADIUS server does not answer",
-        /// By an access list.
+        /// An access rule rejected the call.
         Access = "access" => "an access list blocks the source",
-        /// By a rate limit of the guard.
+        /// A rate limit of the SIP firewall rejected the call.
         RateLimit = "rate-limit" => "a rate limit of the guard is reached",
-        /// The node had too much to do.
+        /// The node was overloaded.
         Overload = "overload" => "the node is overloaded",
-        /// By a fraud profile.
+        /// A fraud profile blocked the call.
         Fraud = "fraud" => "the caller is beyond a limit against toll fraud",
-        /// By the script or an application.
+        /// The script or an application rejected the call.
         Script = "script" => "the script or an application refuses it",
-        /// The caller does not prove that it may use its number (RFC 8224).
+        /// STIR/SHAKEN verification failed (RFC 8224).
         Identity = "identity" => "the caller does not prove that it may use its number",
     }
 
@@ -153,7 +153,7 @@ words! {
         Caller = "caller",
         /// The route blocks this caller's calls to some numbers.
         CallerAndNumber = "caller-and-number",
-        /// No route blocks the call, but the user that causes it is locked or removed.
+        /// The user who makes or forwards the call is locked or removed.
         Locked = "locked",
     }
 
@@ -166,36 +166,36 @@ words! {
         /// The peer was reached, but the connection could not be secured: `failure` says why, such as an expired
         /// certificate.
         Tls(fault: TlsFault) = "tls" => fault.words(),
-        /// The target wants a password that the trunk does not have, or refuses the one that it has: `failure`
-        /// names the realm.
+        /// The trunk's credentials are missing or were rejected: `failure` names the realm.
         Password(why: Box<str>) = "password" => why.clone(),
         /// No response at all in time.
         Silent = "silent" => "the peer did not answer",
-        /// It sent 100 Trying, and then nothing in time (`no-progress` of the trunk's `failover`).
+        /// The target sent only 100 Trying within `failover.no-progress`.
         NoProgress = "no-progress" => "the peer sent 100 Trying, and then nothing",
-        /// It rang too long.
+        /// The target rang without answer until the timeout.
         NoAnswer = "no-answer" => "it rang for too long",
         /// Another target answered, or the caller gave up.
         Cancelled = "cancelled" => "cancelled: the caller gave up or another target answered",
         /// The trunk or its group is at its limit.
         Full(_limit: Option<Box<LimitReached>>) = "full" => "a limit of the trunk or group is reached",
-        /// All servers of the target have asked for no calls for a while (503 with Retry-After).
+        /// All the target's servers have sent 503 with a Retry-After that has not expired.
         Closed = "closed" => "its servers have asked for a pause (503 with Retry-After)",
         /// The call is for a `sips:` URI, and the target is not reached over TLS.
         Insecure = "insecure" => "the trunk has no TLS for a sips call",
-        /// The offer cannot be passed on to the trunk: usually, `failure` has the codecs offered and allowed.
+        /// The SDP offer cannot be sent to the trunk. `failure` usually lists the offered and
+        /// allowed codecs.
         Codec(why: Box<str>) = "codec" => why.clone(),
         /// There is no port or address for the media on the trunk's side.
         Media = "media" => "no media port or address for the trunk",
-        /// The registered user has no contact that takes the call.
+        /// The user has no registered contact that can take the call.
         Offline = "offline" => "the user has no registered contact",
-        /// The registered user does not want to be disturbed.
+        /// The user has enabled do not disturb.
         DoNotDisturb = "do-not-disturb" => "the user does not want to be disturbed",
-        /// The registered user forwards its calls.
+        /// The user has enabled call forwarding.
         Forwarded = "forwarded" => "the user forwards its calls",
         /// The call must be recorded, and no file or recorder can take it.
         NotRecorded(why: RecordingFailure) = "not-recorded" => format!("it cannot be recorded: {why}"),
-        /// All keys of the registered user's shared line are in use.
+        /// All appearances of the user's shared line are in use.
         LineBusy = "line-busy" => "all keys of the shared line are in use",
     }
 
@@ -215,7 +215,7 @@ words! {
             => "TLS failed: the peer's certificate is of an authority that is not trusted here (`tls.ca`)",
         /// Any other fault of the peer's certificate.
         Certificate = "certificate" => "TLS failed: the peer's certificate is not valid",
-        /// The peer refuses the SBC's certificate, or wants one.
+        /// The peer rejected the SBC's certificate, or requires one.
         OurCertificate = "our-certificate" => "TLS failed: the peer refuses our certificate",
         /// No version or cipher in common.
         Incompatible = "incompatible" => "TLS failed: no version or cipher in common",
@@ -230,34 +230,35 @@ words! {
     /// The end of a wait in a queue or a park slot.
     #[derive(Copy, PartialOrd, Ord)]
     QueueOutcome {
-        /// An agent has taken the caller.
+        /// An agent answered.
         Answered = "answered",
-        /// The caller has given up.
+        /// The caller hung up.
         Abandoned = "abandoned",
         /// The caller has waited too long, with or without a `fallback`.
         Timeout = "timeout",
-        /// There was no room for the caller, with or without a `fallback`.
+        /// The queue or slot was full, with or without a `fallback`.
         Full = "full",
         /// The queue was closed, with or without a `fallback`.
         Closed = "closed",
-        /// A user has taken the caller from its slot.
+        /// A user retrieved the parked call.
         Retrieved = "retrieved",
-        /// The caller has gone back from its slot to the parker.
+        /// The parked call returned to the user who parked it.
         Returned = "returned",
         /// The wait has ended in another way, such as a transfer or an operator's hang-up.
         Other = "other",
-        /// This is not the caller's wait, but a call to an agent or a parker, whether or not it was answered.
+        /// This record is an attempt to ring an agent, or the user who parked a call, whether
+        /// answered or not.
         Offer = "offer",
         /// No agent was present, with or without a `fallback`.
         Unattended = "unattended",
-        /// The caller has pressed the key to leave the queue.
+        /// The caller left the queue with a DTMF digit.
         Left = "left",
-        /// The caller has pressed the key to be called back.
+        /// The caller requested a callback with a DTMF digit.
         Callback = "callback",
-        /// This is not the caller's wait, but an agent's call back to it, whether or not it was answered.
+        /// This record is the callback to the caller, whether answered or not.
         CalledBack = "called-back",
-        /// The caller has left its place to another party by an attended transfer. That party's CDR has the
-        /// whole wait.
+        /// An attended transfer replaced the caller with another party, whose CDR covers the whole
+        /// wait.
         Transferred = "transferred",
     }
 
@@ -284,8 +285,7 @@ words! {
         RecorderUnreachable = "recorder-unreachable" => "the recorder cannot be reached",
         /// The recorder did not answer within `recording.timeout`.
         RecorderSilent = "recorder-silent" => "the recorder does not answer",
-        /// The recorder refused the recording, or a change without which it would miss audio. `status` has its
-        /// response.
+        /// The recorder rejected the session or an essential re-INVITE. `status` is its response.
         RecorderRefused = "recorder-refused" => "the recorder refuses the recording",
         /// The recorder sent a BYE, or no longer knows the dialog.
         RecorderLeft = "recorder-left" => "the recorder has ended the recording",

@@ -73,9 +73,9 @@ impl Certificates {
     pub(super) fn acme_samples(&self, out: &mut Vec<Sample>) {
         for (CertificateConfig { name, .. }, status) in self.ordered() {
             samples! { out;
-                /// The time of the next order of a `[[certificate]]`, Unix time; 0 for at once.
+                /// Unix time of the next ACME order for a `[[certificate]]`; 0 means immediately.
                 gauge "sbc_certificate_renewal_seconds" {name} = status.next_attempt_ms / 1_000;
-                /// Its attempts that have failed since the last success.
+                /// Failed ACME orders since the last success.
                 gauge "sbc_certificate_failed_orders" {name} = u64::from(status.failures);
             }
         }

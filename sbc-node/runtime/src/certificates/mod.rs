@@ -96,10 +96,10 @@ impl Source for Certificates {
         self.acme_samples(out);
         for (file, details) in self.by_file() {
             samples! { out;
-                /// The end of a certificate that this node presents, Unix time. `file` is its file, or
-                /// the name of a `[[certificate]]`.
+                /// Expiry of a certificate that this node presents, in Unix time. `file` is its
+                /// path or `[[certificate]]` name.
                 gauge "sbc_certificate_expiry_seconds" {file} = details.not_after_s;
-                /// The time from its start to its end.
+                /// Total validity period of a certificate that this node presents.
                 gauge "sbc_certificate_lifetime_seconds" {file} = details.lifetime_s();
             }
         }

@@ -83,7 +83,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 impl Source for ConnectionKeeper {
     fn samples(&self, out: &mut Vec<Sample>) {
         samples! { out;
-            /// TCP connections at all floating addresses that a next holder can end.
+            /// TCP connections on virtual IPs that another node could reset after a takeover.
             gauge "sbc_cluster_listed_connections" = self.listed.lock().values().sum::<usize>();
         }
     }

@@ -129,7 +129,7 @@ impl Source for Border {
         }
         for (reason, count) in counts.refused() {
             samples! { out;
-                /// Requests answered by access lists and rate limits.
+                /// Requests rejected by access rules and rate limits.
                 counter "sbc_guard_refused_requests" {reason: reason.as_str()} = count;
             }
         }
@@ -141,38 +141,38 @@ impl Source for Border {
         }
         for (finding, count) in ["warning", "critical", "refused"].into_iter().zip(counts.fraud()) {
             samples! { out;
-                /// Calls over a threshold of a fraud profile (`warning`, `critical`), and those
-                /// refused for it (`refused`).
+                /// Calls above a fraud profile's threshold (`warning`, `critical`), and calls
+                /// blocked (`refused`).
                 counter "sbc_guard_fraud_findings" {finding} = count;
             }
         }
         let overload = self.overload.load();
         for (work, count) in ["call", "other"].into_iter().zip(overload.shed()) {
             samples! { out;
-                /// Requests refused by overload control: `call`, `other`.
+                /// Requests rejected by overload control: `call`, `other`.
                 counter "sbc_overload_shed_requests" {work} = count;
             }
         }
         let (pike_nodes, buckets) = self.guard.sizes();
         let kernel = self.kernel();
         samples! { out;
-            /// Load as overload control sees it: 0 is normal, 1 is too much.
+            /// Overload level: 0 is normal, 1 is full overload.
             gauge "sbc_overload_load" = overload.load();
-            /// Load as overload control sees it, by the cluster's delay of commits alone.
+            /// Overload level from the cluster's commit delay alone.
             gauge "sbc_overload_commit_load" = overload.commit_load();
-            /// Sources that pike blocked.
+            /// Sources blocked by flood detection (pike).
             counter "sbc_guard_pike_blocks" = counts.blocks();
-            /// Nodes of pike's tree.
+            /// Entries in the flood detection tree.
             gauge "sbc_guard_pike_nodes" = pike_nodes;
             /// Buckets of rate limits in use.
             gauge "sbc_guard_buckets" = buckets;
-            /// Living nodes among which rates with `cluster = true` are divided.
+            /// Healthy nodes that share the rate limits with `cluster = true`.
             gauge "sbc_guard_rate_nodes" = self.guard.nodes();
-            /// Requests that passed because no bucket was free for them.
+            /// Requests that escaped rate limiting because `max-buckets` was reached.
             counter "sbc_guard_unlimited_requests" = self.guard.unlimited();
-            /// Bans in force.
+            /// Active bans.
             gauge "sbc_guard_bans" = self.guard.banned();
-            /// Bans that ran out or were lifted.
+            /// Bans that expired or were lifted.
             counter "sbc_guard_bans_ended" = self.keeper.ended();
             /// 1: bans are dropped by the kernel; 0: in userspace only.
             gauge "sbc_guard_kernel" = kernel.kernel;
@@ -180,7 +180,7 @@ impl Source for Border {
             gauge "sbc_guard_kernel_bans" = kernel.bans;
             /// Packets of banned sources that the kernel dropped.
             counter "sbc_guard_kernel_dropped_packets" = kernel.dropped;
-            /// Bans that did not get into the kernel; they act in userspace.
+            /// Bans that could not be installed in the kernel, and apply in userspace.
             counter "sbc_guard_kernel_refused_bans" = kernel.refused;
         }
     }

@@ -311,22 +311,22 @@ impl Source for History {
         let copied_until =
             Duration::from_millis(shared.copied_until_ms.load(Ordering::Relaxed)).as_secs_f64();
         samples! { out;
-            /// CDRs that history has read.
+            /// CDRs read into the history.
             counter "sbc_history_calls" = &shared.calls;
-            /// Ladders that history has stored.
+            /// SIP ladders stored in the history.
             counter "sbc_history_ladders" = &shared.ladders;
-            /// Ladders of calls in progress that were dropped, oldest first, to make room for others.
+            /// SIP ladders of ongoing calls dropped for lack of memory.
             counter "sbc_history_evicted_ladders" = &shared.evicted_ladders;
-            /// Memory that the ladders of calls in progress take.
+            /// Memory used by SIP ladders of ongoing calls.
             gauge "sbc_history_ladder_bytes" = &shared.ladder_bytes;
             /// Batches of history that other nodes have confirmed.
             counter "sbc_history_copies" = &shared.copies;
-            /// Other nodes have a copy of the calls that ended here before this Unix time, with their
-            /// ladders. 0 on a node that has sent none.
+            /// Unix time up to which this node's history is copied to other nodes; 0 if nothing was
+            /// copied.
             gauge "sbc_history_copied_until_seconds" = copied_until;
             /// Failed reads of CDRs, writes of history and copies to other nodes.
             counter "sbc_history_errors" = &shared.errors;
-            /// The size of the files of history.
+            /// Size of the history files.
             gauge "sbc_history_bytes" = &shared.bytes;
             /// The lag of history behind the CDRs; 0 below 2 s.
             gauge "sbc_history_lag_seconds" = self.behind_ms() / 1_000;

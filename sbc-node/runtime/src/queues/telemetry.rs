@@ -77,7 +77,7 @@ impl Source for Queues {
             samples! { out;
                 /// Callers that have left a queue on this node, by the `outcome` of their CDR.
                 counter "sbc_queue_calls" {queue, outcome} = *callers;
-                /// The time that these callers have waited.
+                /// Total waiting time of callers who have left a queue on this node.
                 counter "sbc_queue_wait_seconds" {queue, outcome} = number(*waited_ms) / 1_000.0;
             }
         }
@@ -97,9 +97,9 @@ fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
         }
         let longest_ms = callers.iter().map(|caller| caller.wait_ms).max().unwrap_or(0);
         samples! { out;
-            /// Callers that wait in a queue. Every node reports those of the whole cluster.
+            /// Callers waiting in a queue, cluster-wide.
             gauge "sbc_queue_callers" {queue} = callers.len();
-            /// The longest time that one of them has waited.
+            /// Longest current wait in a queue.
             gauge "sbc_queue_longest_wait_seconds" {queue} = number(longest_ms) / 1_000.0;
             /// Callers that have hung up and wait for their callback, in the whole cluster.
             gauge "sbc_queue_callbacks" {queue} = callbacks;

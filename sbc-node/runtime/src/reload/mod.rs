@@ -72,8 +72,7 @@ impl Source for Reloader {
             [("applied", &self.counts.applied), ("refused", &self.counts.refused)]
         {
             samples! { out;
-                /// Reloads of the configuration, `applied` or `refused` (the old one stays in
-                /// force).
+                /// Configuration reloads: `applied` or `refused`.
                 counter "sbc_config_reloads" {outcome} = count;
             }
         }

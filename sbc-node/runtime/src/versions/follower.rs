@@ -419,7 +419,7 @@ impl Source for Follower {
         samples! { out;
             /// The version of the cluster's configuration that this node runs; 0 for none.
             gauge "sbc_config_version" = own;
-            /// The version that the cluster has in force; 0 before the first.
+            /// The cluster's active configuration version; 0 before the first.
             gauge "sbc_config_version_in_force" = versions.number();
             /// 1 while a change of the configuration waits for its confirmation.
             gauge "sbc_config_unconfirmed" = versions.unconfirmed().is_some();

@@ -262,8 +262,8 @@ impl Source for ChangeQueue {
         let counters = [&self.applied, &self.unchanged, &self.refused, &self.failed];
         for (outcome, count) in ["applied", "unchanged", "refused", "failed"].iter().zip(counters) {
             samples! { out;
-                /// Changes of the cluster's configuration that were asked of this node: `applied`,
-                /// `unchanged`, `refused`, or `failed` for lack of a majority or of a node.
+                /// Configuration changes requested through this node: `applied`, `unchanged`,
+                /// `refused`, or `failed` because a majority or a node was unavailable.
                 counter "sbc_config_changes" {outcome} = count;
             }
         }

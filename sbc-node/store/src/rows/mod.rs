@@ -147,9 +147,9 @@ pub fn writes(plan: &Plan) -> Vec<RowWrite> {
 impl Source for ClusterRows {
     fn samples(&self, out: &mut Vec<Sample>) {
         samples! { out;
-            /// Provisioned numbers and blocks by which this node routes.
+            /// Provisioned DIDs and DID ranges.
             gauge "sbc_numbers" = self.core.numbers.len();
-            /// Callers that this node refuses because they are blocked.
+            /// Entries in the list of blocked callers.
             gauge "sbc_blocked_callers" = self.core.blocked.len();
         }
     }

@@ -26,22 +26,22 @@ use super::value::Span;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct RawOptions {
-    /// The proxy keeps no transaction. Only probes then move requests to another target. A group needs a
-    /// [hashing order](trunk-rules.md#hashing-orders). Default: `false`.
+    /// Forwards without transaction state, so failover depends on OPTIONS pings. A target group
+    /// needs a [hashing order](trunk-rules.md#hashing-orders). Default: `false`.
     stateless: bool,
-    /// With `false`, the later requests of a dialog go around the proxy. Default: `true`.
+    /// Adds Record-Route. With `false`, in-dialog requests bypass the proxy. Default: `true`.
     record_route: Option<bool>,
-    /// All targets get a request at once, and the first answer wins. Default: `false`.
+    /// Forks to all targets in parallel; the first answer wins. Default: `false`.
     parallel: bool,
-    /// A REGISTER gets a Path, by which the registrar reaches a phone behind NAT. Default: `false`.
+    /// Adds Path to REGISTER, so that the registrar can reach phones behind NAT. Default: `false`.
     path: bool,
     /// The Contacts of a REGISTER are [replaced](proxy-rules.md#registrars-without-path) by URIs of the proxy, for a
     /// registrar that does not support Path. Default: `false`.
     rewrite_contact: bool,
-    /// The proxy sends [OPTIONS](proxy-rules.md#nat-pings) at this interval to each phone that has registered by
-    /// UDP. `"5s"` to `"1h"`. Default: none.
+    /// Interval of [OPTIONS pings](proxy-rules.md#nat-pings) to phones registered over UDP, `"5s"`
+    /// to `"1h"`. Default: none.
     nat_ping: Option<Spanned<Span>>,
-    /// An interface of the proxy. Instead of a target, the request goes by that interface to the host in its
+    /// Instead of a target: forwards the request through this proxy interface to the host in its
     /// [Request-URI](proxy-rules.md#relay-by-request-uri). Default: none.
     relay: Option<Spanned<String>>,
 }

@@ -654,7 +654,7 @@ impl Settler {
 impl Source for EndStats {
     fn samples(&self, out: &mut Vec<Sample>) {
         samples! { out;
-            /// CDRs left to the node that ended the call first.
+            /// CDRs not written here because another node ended the call first.
             counter "sbc_cluster_cdrs_elsewhere" = &self.elsewhere;
             /// Ended calls whose CDR is not on two disks yet, or that another node still carries.
             gauge "sbc_cluster_cdrs_unsettled" = &self.unsettled;

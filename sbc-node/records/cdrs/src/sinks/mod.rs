@@ -345,13 +345,12 @@ impl Source for Sinks {
             let (name, stats) = (&sink.name, &sink.stats);
             for (result, count) in [("delivered", &stats.delivered), ("refused", &stats.refused)] {
                 samples! { out;
-                    /// CDRs or events that a `[[cdr.sink]]` has taken or refused.
+                    /// CDRs or events that a `[[cdr.sink]]` accepted or rejected.
                     counter "sbc_cdr_sink_records" {sink: name, result} = count;
                 }
             }
             samples! { out;
-                /// Files that were removed before a `[[cdr.sink]]` had all of their
-                /// records.
+                /// Files deleted before all their CDRs reached a `[[cdr.sink]]`.
                 counter "sbc_cdr_sink_lost_files" {sink: name} = &stats.lost_files;
             }
         }

@@ -189,9 +189,9 @@ impl Source for Shared {
         {
             let function = hook.function();
             samples! { out;
-                /// Functions of the script that ran to their end.
+                /// Script hooks that completed.
                 counter "sbc_script_runs" {function} = runs;
-                /// Functions of the script that failed: by an error, or beyond a limit.
+                /// Script hooks that raised an error or exceeded a limit.
                 counter "sbc_script_failures" {function} = failures;
             }
         }

@@ -323,8 +323,8 @@ impl Source for Services {
                 ("refused", &stats.refused),
             ] {
                 samples! { out;
-                    /// Questions to a `[[lookup]]`: answered by the service (`found`, `nothing`) or
-                    /// the cache, failed, or beyond `per-second` (`refused`).
+                    /// Queries of a `[[lookup]]`: answered by the service (`found`, `nothing`) or
+                    /// the cache, failed, or above `per-second` (`refused`).
                     counter "sbc_lookups" {lookup: name, result} = count;
                 }
             }
@@ -335,8 +335,8 @@ impl Source for Services {
         if let Some(push) = &set.push {
             for (result, count) in [("sent", &push.sent), ("failed", &push.failed)] {
                 samples! { out;
-                    /// Phones to be woken by `[registrar.push]`: whether the server has taken the
-                    /// notification.
+                    /// Push notification requests, by whether the `[registrar.push]` server
+                    /// accepted them.
                     counter "sbc_push_notifications" {result} = count;
                 }
             }
@@ -346,8 +346,8 @@ impl Source for Services {
                 [("answered", &application.answered), ("failed", &application.failed)]
             {
                 samples! { out;
-                    /// Calls that an `[[application]]` had to decide about. After a failure the
-                    /// call takes its route.
+                    /// Calls submitted to an `[[application]]` for routing. After a failure, the
+                    /// call follows its route.
                     counter "sbc_application_calls" {application: name, result} = count;
                 }
             }

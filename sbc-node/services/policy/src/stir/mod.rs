@@ -87,7 +87,7 @@ impl Source for SignerStats {
     fn samples(&self, out: &mut Vec<Sample>) {
         for (result, count) in [("signed", &self.signed), ("failed", &self.failed)] {
             samples! { out;
-                /// Statements about callers that were signed for an INVITE.
+                /// STIR/SHAKEN signatures created.
                 counter "sbc_stir_signatures" {result} = count;
             }
         }

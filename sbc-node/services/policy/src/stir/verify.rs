@@ -199,8 +199,8 @@ impl Source for Verifier {
         ];
         for (result, count) in all {
             samples! { out;
-                /// Calls whose caller was verified by its Identity header. `unknown`: the certificate did
-                /// not come in time, or a diversion is not signed.
+                /// STIR/SHAKEN verifications. `unknown`: the certificate was not fetched in time,
+                /// or a diversion is unsigned.
                 counter "sbc_stir_verifications" {result} = count;
             }
         }

@@ -79,12 +79,12 @@ impl Source for LookupStats {
         }
         let Some(radius) = &self.radius else { return };
         samples! { out;
-            /// Access-Requests sent, repeated ones too.
+            /// Access-Requests sent, including retransmissions.
             counter "sbc_registrar_radius_sent" = &radius.sent;
             /// Datagrams that were not valid answers: forged, cut short, or without
             /// Message-Authenticator.
             counter "sbc_registrar_radius_dropped" = &radius.dropped;
-            /// Times a RADIUS server was given up for the next one.
+            /// Failovers from an unresponsive RADIUS server.
             counter "sbc_registrar_radius_silent" = &radius.silent;
         }
     }

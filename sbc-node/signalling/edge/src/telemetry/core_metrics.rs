@@ -38,16 +38,16 @@ impl CoreStats {
         let calls = &self.calls;
         for (defect, count) in sbc_core::sip::Defect::ALL.iter().zip(calls.malformed) {
             samples! { out;
-                /// Messages that could not be read, answered or dropped, by what is wrong:
-                /// `start-line`, `version`, `framing` (head lines, control characters, no end),
-                /// `too-large`, `missing-header`, `repeated-header`, `header-value`,
-                /// `content-length`, `cseq-method`, `request-uri`.
+                /// Malformed messages, rejected or dropped, by defect: `start-line`, `version`,
+                /// `framing` (head lines, control characters, no end), `too-large`,
+                /// `missing-header`, `repeated-header`, `header-value`, `content-length`,
+                /// `cseq-method`, `request-uri`.
                 counter "sbc_malformed_messages" {shard, kind: defect.as_str()} = count;
             }
         }
         for (fault, count) in sbc_core::fleet::SealFault::ALL.iter().zip(calls.seal_faults) {
             samples! { out;
-                /// Datagrams between the front of a fleet and a cell that were dropped for their seal:
+                /// Datagrams between edge proxy and site cluster that failed authentication:
                 /// `missing`, `key`, `time`, `replayed`, `claim`.
                 counter "sbc_fleet_dropped_datagrams" {shard, reason: fault.as_str()} = count;
             }
@@ -61,28 +61,27 @@ impl CoreStats {
             counter "sbc_call_attempts" {shard} = calls.attempts;
             /// Calls answered.
             counter "sbc_calls_answered" {shard} = calls.answered;
-            /// INVITEs refused before a call existed.
+            /// INVITEs rejected before a call existed.
             counter "sbc_calls_refused" {shard} = calls.refused;
-            /// INVITEs answered with their targets in a 302. They are neither attempts nor refused.
+            /// INVITEs redirected with 302. They count neither as attempts nor as rejections.
             counter "sbc_calls_redirected" {shard} = calls.redirected;
             /// Calls that ended after an answer.
             counter "sbc_calls_completed" {shard} = calls.completed;
             /// Calls never answered.
             counter "sbc_calls_failed" {shard} = calls.failed;
-            /// Targets given up for the next one.
+            /// Failovers to the next target.
             counter "sbc_call_failovers" {shard} = calls.failovers;
-            /// Answers relayed before the cluster held their call.
+            /// Calls answered before they were replicated.
             counter "sbc_calls_unprotected" {shard} = calls.unreplicated;
-            /// REGISTERs that got 200 before the cluster held their contacts.
+            /// REGISTERs accepted before their bindings were replicated.
             counter "sbc_registrations_unprotected" {shard} = calls.registers_unreplicated;
             /// Ringing calls too large to be replicated (`early-dialogs`).
             counter "sbc_calls_early_too_large" {shard} = calls.early_too_large;
             /// Calls ended because neither side sent media.
             counter "sbc_call_media_timeouts" {shard} = calls.media_timeouts;
-            /// Offers that got no codecs of `transcode`, because no more calls could be transcoded.
+            /// Offers sent without the `transcode` codecs because transcoding was at capacity.
             counter "sbc_call_transcoding_limited" {shard} = calls.transcoding_limited;
-            /// DTMF digits that were not sent to a side: too many waited, or it could not be
-            /// reached.
+            /// DTMF digits dropped because the queue was full or the leg was unreachable.
             counter "sbc_call_keys_dropped" {shard} = calls.digits_dropped;
             /// Calls ended by session timer.
             counter "sbc_call_session_timeouts" {shard} = calls.session_timeouts;
@@ -92,41 +91,38 @@ impl CoreStats {
             counter "sbc_call_stray_answers" {shard} = calls.stray_answers;
             /// Calls taken over.
             counter "sbc_calls_adopted" {shard} = calls.adopted;
-            /// Calls and subscriptions that ended at a takeover: their interface or address is not here.
+            /// Calls and subscriptions ended at a takeover because this node lacks their interface
+            /// or address.
             counter "sbc_calls_adopt_failed" {shard} = calls.adopt_failed;
-            /// Legs of calls taken over that accepted this node's addresses by re-INVITE: two per
-            /// call.
+            /// Legs moved to this node's addresses by re-INVITE after a takeover: two per call.
             counter "sbc_legs_moved" {shard} = calls.legs_moved;
-            /// Legs that lost their connection and go on over another one of the same peer.
+            /// Legs that lost their connection and continued on another connection from the same
+            /// peer.
             counter "sbc_legs_rebound" {shard} = calls.legs_rebound;
-            /// Refused re-INVITEs that should move a leg after a takeover. They are repeated while
-            /// the call lives.
+            /// Takeover re-INVITEs that the peer rejected. The SBC retries them.
             counter "sbc_leg_move_refusals" {shard} = calls.move_refusals;
             /// Subscriptions outside calls.
             gauge "sbc_subscriptions" {shard} = calls.subscriptions;
-            /// Subscriptions refused with 503, because the thread or the phone's user has too many.
+            /// Subscriptions rejected with 503 because the shard or the user has too many.
             counter "sbc_subscriptions_refused" {shard} = calls.subscriptions_refused;
             /// Subscriptions that nobody renewed.
             counter "sbc_subscriptions_expired" {shard} = calls.subscriptions_expired;
-            /// Subscriptions of other nodes, or from before a restart, that were carried on.
+            /// Subscriptions taken over from another node or restored after a restart.
             counter "sbc_subscriptions_adopted" {shard} = calls.subscriptions_adopted;
-            /// Requests outside dialogs routed on.
+            /// Out-of-dialog requests relayed.
             counter "sbc_relayed_requests" {shard} = calls.relayed;
             /// Requests answered 481.
             counter "sbc_unknown_dialogs" {shard} = calls.unknown_dialogs;
-            /// Requests answered 500 because nothing else had answered them: always a bug.
+            /// Requests that the SBC failed to handle and answered with 500: always a bug.
             counter "sbc_unanswered_requests" {shard} = calls.unanswered;
-            /// Calls ended by an error in the SBC itself; the log names its place. Please report
-            /// it.
+            /// Calls ended by an internal error. Please report it with the log line.
             counter "sbc_bugs" {shard} = calls.bugs;
-            /// Challenges within dialogs from an address outside the trunk: they got no
-            /// credentials.
+            /// In-dialog challenges not answered because they came from an address outside the
+            /// trunk.
             counter "sbc_credentials_withheld" {shard} = calls.credentials_withheld;
-            /// Requests of phones refused because the database or the RADIUS servers did not
-            /// answer.
+            /// Requests from phones rejected because the user database or RADIUS did not answer.
             counter "sbc_registrar_unasked" {shard} = calls.unasked;
-            /// STUN responses that match no keepalive, or come from another address than it went
-            /// to.
+            /// STUN responses that match no keepalive, or come from the wrong address.
             counter "sbc_stun_stray_responses" {shard} = calls.stray_stun;
             /// Messages dropped unanswered.
             counter "sbc_dropped_messages" {shard} = calls.dropped;
@@ -140,7 +136,7 @@ impl CoreStats {
             gauge "sbc_transactions_client" {shard} = transactions.clients;
             /// Server transactions.
             gauge "sbc_transactions_server" {shard} = transactions.servers;
-            /// Requests refused because the table of transactions was full.
+            /// Requests rejected because the transaction table was full.
             counter "sbc_transactions_refused" {shard} = transactions.refused_full;
             /// Requests received again.
             counter "sbc_retransmissions_in" {shard} = transactions.request_retransmissions;
@@ -160,13 +156,13 @@ impl CoreStats {
             gauge "sbc_registered_users" {shard} = users.aors;
             /// Contacts of all users.
             gauge "sbc_registered_contacts" {shard} = users.bindings;
-            /// Contacts that ran out.
+            /// Contacts that expired.
             counter "sbc_registrations_expired" {shard} = users.expired;
             /// Contacts removed because their connection was lost or keepalives were not answered.
             counter "sbc_registrations_gone" {shard} = users.gone;
             /// Refreshes that needed no replicated write.
             counter "sbc_registrations_coalesced" {shard} = users.coalesced;
-            /// Replicated writes of users.
+            /// Registration writes to the cluster.
             counter "sbc_registrations_stored" {shard} = users.stores;
             /// Keepalives sent to phones.
             counter "sbc_registrar_pings" {shard} = users.pings;
@@ -174,9 +170,9 @@ impl CoreStats {
             counter "sbc_registrar_ping_answers" {shard} = users.ping_answers;
             /// Keepalives not answered in time, or impossible to send.
             counter "sbc_registrar_ping_misses" {shard} = users.ping_misses;
-            /// Longer gaps between keepalives that were tried.
+            /// Trials of a longer keepalive interval.
             counter "sbc_registrar_ping_trials" {shard} = users.ping_trials;
-            /// Longer gaps between keepalives that lost the phone's NAT binding.
+            /// Trials of a longer keepalive interval that lost the NAT binding.
             counter "sbc_registrar_ping_trials_missed" {shard} = users.ping_trials_missed;
         }
     }
@@ -186,32 +182,31 @@ impl CoreStats {
         samples! { out;
             /// Subscriptions to users that this node serves (`[presence]`).
             gauge "sbc_presence_subscriptions" {shard} = presence.subscriptions;
-            /// Subscriptions to users refused with 503: too many, or too many per second.
+            /// Subscriptions to users rejected with 503: too many, or too many per second.
             counter "sbc_presence_subscriptions_refused" {shard} = presence.subscriptions_refused;
             /// Subscriptions to users that no phone renewed.
             counter "sbc_presence_subscriptions_expired" {shard} = presence.subscriptions_expired;
-            /// Subscriptions to users whose phone refused a NOTIFY or could not be reached.
+            /// Subscriptions to users whose phone rejected a NOTIFY or could not be reached.
             counter "sbc_presence_subscriptions_lost" {shard} = presence.subscriptions_lost;
             /// Subscriptions to users taken over from other nodes.
             counter "sbc_presence_subscriptions_adopted" {shard} = presence.subscriptions_adopted;
             /// NOTIFYs about users.
             counter "sbc_presence_notifies" {shard} = presence.notifies;
-            /// Changes by DND and forwarding keys that were unreadable or refused.
+            /// DND and forwarding changes from phone buttons that were malformed or rejected.
             counter "sbc_presence_keys_refused" {shard} = presence.keys_refused;
             /// Presence documents of devices.
             gauge "sbc_presence_publications" {shard} = presence.publications;
-            /// PUBLISHes refused: unreadable, too large, too many or outdated.
+            /// PUBLISHes rejected: unreadable, too large, too many or outdated.
             counter "sbc_presence_publications_refused" {shard} = presence.publications_refused;
             /// Messages that wait for users who are offline.
             gauge "sbc_kept_messages" {shard} = presence.messages;
             /// Messages stored for users who were offline.
             counter "sbc_messages_kept" {shard} = presence.messages_kept;
-            /// Stored messages that a phone has taken.
+            /// Stored messages delivered to a phone.
             counter "sbc_messages_delivered" {shard} = presence.messages_delivered;
-            /// Messages refused because too many wait for the user.
+            /// Messages rejected because the user's offline store was full.
             counter "sbc_messages_refused" {shard} = presence.messages_refused;
-            /// Stored messages dropped: the user did not come back in time, or the phone refused
-            /// them.
+            /// Stored messages that expired or that the phone rejected.
             counter "sbc_messages_dropped" {shard} = presence.messages_dropped;
         }
     }
@@ -219,17 +214,17 @@ impl CoreStats {
     fn upstream(&self, shard: usize, out: &mut Vec<Sample>) {
         let upstream = &self.upstream;
         samples! { out;
-            /// REGISTERs passed on to a core registrar.
+            /// REGISTERs relayed to an upstream registrar.
             counter "sbc_upstream_registers" {shard} = upstream.forwarded;
-            /// Refreshes answered without the core registrar.
+            /// Refreshes answered without contacting the upstream registrar.
             counter "sbc_upstream_absorbed" {shard} = upstream.absorbed;
-            /// REGISTERs that no core registrar answered.
+            /// REGISTERs that no upstream registrar answered.
             counter "sbc_upstream_unanswered" {shard} = upstream.unanswered;
-            /// Refreshes granted while the core registrar was away.
+            /// Refreshes granted while the upstream registrar was unreachable.
             counter "sbc_upstream_bridged" {shard} = upstream.bridged;
-            /// Contacts that ended here and were removed from the core registrar.
+            /// Contacts unregistered from the upstream registrar after they ended here.
             counter "sbc_upstream_withdrawn" {shard} = upstream.withdrawn;
-            /// Removals of contacts that the core registrar refused.
+            /// Unregistrations that the upstream registrar rejected.
             counter "sbc_upstream_withdraw_refused" {shard} = upstream.withdraw_refused;
         }
     }

@@ -425,7 +425,7 @@ fn users(billing: &Billing) -> impl Iterator<Item = (&'static str, String)> {
 impl Source for EventHub {
     fn samples(&self, out: &mut Vec<Sample>) {
         samples! { out;
-            /// Events that watchers were too slow for.
+            /// Events dropped because a subscriber read too slowly.
             counter "sbc_events_missed" = self.missed();
         }
     }

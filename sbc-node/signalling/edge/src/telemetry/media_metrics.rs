@@ -16,9 +16,9 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
         counter "sbc_media_relayed_datagrams" = totals.relayed;
         /// Payload bytes relayed in userspace.
         counter "sbc_media_relayed_bytes" = totals.bytes;
-        /// Media datagrams that userspace has received past the kernel's network stack.
+        /// Media datagrams received by bypassing the kernel's network stack.
         counter "sbc_media_bypass_received_datagrams" = totals.bypassed_in;
-        /// Media datagrams that userspace has sent past the kernel's network stack.
+        /// Media datagrams sent by bypassing the kernel's network stack.
         counter "sbc_media_bypass_sent_datagrams" = totals.bypassed_out;
         /// Media sessions.
         gauge "sbc_media_sessions" = totals.sessions;
@@ -66,21 +66,21 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
         counter "sbc_media_keys" = totals.digits;
         /// DTMF digits detected in the media.
         counter "sbc_media_dtmf_digits" = totals.digits;
-        /// DTMF digits that were not written into the media, because too many waited.
+        /// DTMF digits not sent in the media because the queue was full.
         counter "sbc_media_keys_dropped" = totals.digits_dropped;
         /// Faxes that are being converted between T.38 and G.711.
         gauge "sbc_fax_gateways" = totals.fax_gateways;
         /// Faxes for which no gateway could be opened.
         counter "sbc_fax_refused" = totals.fax_refused;
-        /// Times that the process of the fax gateways has died.
+        /// Crashes of the fax gateway process.
         counter "sbc_fax_crashes" = totals.fax_crashes;
         /// Packets that did not reach their fax gateway.
         counter "sbc_fax_dropped" = totals.fax_dropped;
-        /// Files of recordings that are being written.
+        /// Recording files being written.
         gauge "sbc_recording_files_open" = totals.recordings_open;
-        /// Files of recordings that were finished.
+        /// Recording files finished.
         counter "sbc_recording_files_finished" = totals.recordings_finished;
-        /// Files of recordings that a crash had left, and that were finished at the start.
+        /// Recording files recovered at startup after a crash.
         counter "sbc_recording_files_recovered" = totals.recordings_recovered;
         /// Audio that did not reach its file, in milliseconds.
         counter "sbc_recording_dropped_audio_ms" = totals.dropped_audio_ms;
@@ -94,7 +94,7 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
             RecordingFault::Takeover => "takeover",
         };
         samples! { out;
-            /// Files of recordings that lack audio, by the cause.
+            /// Recording files with missing audio, by cause.
             counter "sbc_recording_files_failed" {fault} = count;
         }
     }
@@ -109,7 +109,7 @@ impl Source for KernelMetrics {
         samples! { out;
             /// Flows (one direction of one stream component each) that the kernel relays.
             gauge "sbc_kernel_flows" {way: status.way} = status.flows;
-            /// Flows in the kernel that stand by for calls of other nodes.
+            /// Kernel flows on standby for other nodes' calls.
             gauge "sbc_kernel_standby_flows" = status.standby;
         }
         let totals = status.totals;
@@ -122,9 +122,9 @@ impl Source for KernelMetrics {
             ("promoted", totals.promoted),
         ] {
             samples! { out;
-                /// Flows installed, removed, `inexact` (removed when a last packet may have been
-                /// missed in the counts: eBPF before Linux 5.14), replanned, evicted and promoted
-                /// (they stood by for another node and are now this node's).
+                /// Kernel flows installed, removed, replanned, evicted or promoted from standby.
+                /// `inexact`: removed with a possibly incomplete packet count (eBPF before Linux
+                /// 5.14).
                 counter "sbc_kernel_flow_changes" {change} = count;
             }
         }
@@ -135,7 +135,7 @@ impl Source for KernelMetrics {
             ("split", totals.split),
         ] {
             samples! { out;
-                /// Differences between kernel and plan that the audit found and repaired.
+                /// Kernel relay entries that a periodic check found wrong and repaired.
                 counter "sbc_kernel_repairs" {what} = count;
             }
         }

@@ -200,12 +200,12 @@ impl Metrics {
         let mut registry = Registry::default();
         let move_seconds = Histogram::new([0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0]);
         register! { registry;
-            /// From this node's first request for an address group until the cloud delivers it here.
+            /// Time that the cloud took to move a virtual IP group to this node.
             histogram "sbc_cluster_cloud_move_seconds" = move_seconds;
             /// Finished call attempts.
             counter "sbc_call_outcomes" {trunk_a, trunk_b, class, ended_by, cause} = calls.outcomes;
-            /// New INVITEs through the stateful proxy, by their final response. `trunk_b` has sent it, and is
-            /// empty for the proxy's own.
+            /// Initial INVITEs through the stateful proxy, by final response. `trunk_b` is the
+            /// responding trunk, or empty if the proxy responded.
             counter "sbc_proxy_outcomes" {trunk_a, trunk_b, class} = calls.proxied;
             /// Legs of answered calls that have ended, by how their first stream was encrypted:
             /// `none`, `sdes`, `dtls` or `end-to-end`.
@@ -215,21 +215,20 @@ impl Metrics {
             histogram "sbc_call_setup_seconds" = calls.setup_seconds;
             /// From answer to end.
             histogram "sbc_call_duration_seconds" = calls.duration_seconds;
-            /// Attempts of ended calls to reach a trunk. A call counts at each trunk that it tried.
+            /// Outbound attempts on a trunk, counted when the call ends.
             counter "sbc_trunk_attempts" {trunk} = calls.trunks.attempts;
             /// Attempts that the trunk answered. Divided by all attempts, this is its ASR.
             counter "sbc_trunk_answered" {trunk} = calls.trunks.answered;
             /// Attempts that were answered, busy, declined, not picked up or cancelled. Divided by all
             /// attempts, this is the trunk's NER.
             counter "sbc_trunk_effective" {trunk} = calls.trunks.effective;
-            /// From answer to end, of the calls that the trunk answered.
+            /// Total talk time of the calls that the trunk answered.
             counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
-            /// From INVITE to the first ringing or the answer, by the trunk that the call left by.
+            /// PDD: time from INVITE to first ringing or answer, by outbound trunk.
             histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
-            /// Legs of answered calls that have ended, by the mean MOS of the audio from them. Missing audio
-            /// counts as 1.
+            /// Mean MOS of the audio from each leg of completed calls. Missing audio counts as 1.
             histogram "sbc_call_mos" {trunk} = calls.mos;
-            /// Legs of answered calls that have ended without any audio from them: one-way audio, or none.
+            /// Legs of completed calls from which no audio arrived.
             counter "sbc_call_missing_audio" {trunk} = calls.missing_audio;
         }
         let sources = Sources::default();

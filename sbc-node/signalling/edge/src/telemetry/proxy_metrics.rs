@@ -5,21 +5,22 @@ use sbc_core::contract::ProxyStats;
 
 pub(super) fn of_shard(stats: &ProxyStats, shard: usize, out: &mut Vec<Sample>) {
     samples! { out;
-        /// Copies of requests that the proxy has sent with a transaction.
+        /// Requests forwarded statefully, per branch.
         counter "sbc_proxy_stateful_requests" {shard} = stats.stateful_requests;
-        /// Copies of requests that it has sent without one. Every ACK of a 2xx is among them.
+        /// Requests forwarded statelessly, including every ACK for a 2xx.
         counter "sbc_proxy_stateless_requests" {shard} = stats.stateless_requests;
-        /// Responses that passed by their Via alone: on stateless routes, after a takeover, and repeated 2xx.
+        /// Responses forwarded by Via alone: on stateless routes, after a takeover, and
+        /// retransmitted 2xx.
         counter "sbc_proxy_stateless_responses" {shard} = stats.stateless_responses;
-        /// Requests that the proxy has refused before it tried a target.
+        /// Requests that the proxy rejected before trying a target.
         counter "sbc_proxy_refused" {shard} = stats.refused;
-        /// Refused requests with a wrong token, or with a Route that leads elsewhere.
+        /// Requests rejected for a forged token or Route header.
         counter "sbc_proxy_forged_routes" {shard} = stats.forged_routes;
-        /// Refused requests that have come back unchanged (482).
+        /// Requests rejected as loops (482).
         counter "sbc_proxy_loops" {shard} = stats.loops;
-        /// Requests and branches for which a table of the proxy had no room (503).
+        /// Requests and branches rejected because a proxy table was full (503).
         counter "sbc_proxy_overloaded" {shard} = stats.overloaded;
-        /// Responses that were dropped because the proxy has not written their Via.
+        /// Responses dropped because their Via was not written by this proxy.
         counter "sbc_proxy_forged_responses" {shard} = stats.forged_responses;
         /// Times that a request went on to another address or target.
         counter "sbc_proxy_failovers" {shard} = stats.failovers;

@@ -18,14 +18,14 @@ pub fn samples(routing: &Table, out: &mut Vec<Sample>) {
     let (limits, uncounted) = routing.caller_status();
     for limit in limits {
         samples! { out;
-            /// Calls that a limit by user, by prefix or of all calls counts on this node.
+            /// Calls on this node that count against an `[[admission.limit]]`.
             gauge "sbc_admission_calls" {limit: limit.name} = limit.calls;
-            /// Calls refused by a limit by user, by prefix or of all calls.
+            /// Calls rejected by an `[[admission.limit]]`.
             counter "sbc_admission_refused_calls" {limit: limit.name} = limit.refused;
         }
     }
     samples! { out;
-        /// Calls that passed uncounted, because there was no room to count another user.
+        /// Calls admitted without counting because the per-user table was full.
         counter "sbc_admission_uncounted_calls" = uncounted;
     }
     for each in routing.trunks() {
@@ -55,13 +55,13 @@ fn registrations(trunk: &Trunk, out: &mut Vec<Sample>) {
     let accepted: u64 = all.iter().map(|s| s.accepted).sum();
     let failed: u64 = all.iter().map(|s| s.failed).sum();
     samples! { out;
-        /// Addresses that this node holds registered with a trunk.
+        /// AORs that this node has registered with a trunk.
         gauge "sbc_trunk_registered" {trunk: trunk.name()} = registered;
-        /// Addresses that this node should register with a trunk, but that no registrar accepts.
+        /// AORs that this node fails to register with a trunk.
         gauge "sbc_trunk_registrations_lost" {trunk: trunk.name()} = lost;
         /// REGISTERs that a trunk accepted.
         counter "sbc_trunk_registrations_accepted" {trunk: trunk.name()} = accepted;
-        /// Rounds in which no registrar of a trunk accepted a registration.
+        /// Registration attempts that failed at all of a trunk's registrars.
         counter "sbc_trunk_registrations_failed" {trunk: trunk.name()} = failed;
     }
 }

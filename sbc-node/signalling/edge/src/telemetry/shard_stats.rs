@@ -75,7 +75,7 @@ cells! {
     counter "sbc_stream_framing_errors" {shard} = framing_errors;
     /// Connections closed because a message stayed incomplete.
     counter "sbc_stream_half_message_timeouts" {shard} = half_messages;
-    /// Connections closed because they brought no whole message in time.
+    /// Connections closed because no complete message arrived in time.
     counter "sbc_stream_first_message_timeouts" {shard} = silent_closed;
     /// Connections closed because the unfinished messages of the node exceeded
     /// `transport.unfinished-bytes`.
@@ -89,7 +89,7 @@ cells! {
     /// Connections ended because of TLS: bad records, no common version, a certificate refused by
     /// either side.
     counter "sbc_tls_failures" {shard} = tls_failures;
-    /// Connections closed because the client's certificate is not one of its trunk.
+    /// Connections closed because the client certificate did not match the trunk.
     counter "sbc_tls_identity_refused_connections" {shard} = tls_identity_refused;
     /// Connections closed because a TLS or WebSocket handshake took too long.
     counter "sbc_stream_handshake_timeouts" {shard} = handshake_timeouts;
@@ -115,17 +115,17 @@ cells! {
     counter "sbc_transport_unroutable_messages" {shard} = unroutable;
     /// Name resolutions answered from the cache.
     counter "sbc_resolve_cache_hits" {shard} = resolve_hits;
-    /// Name resolutions that asked the servers.
+    /// Name resolutions that needed a DNS query.
     counter "sbc_resolve_cache_misses" {shard} = resolve_misses;
     /// Name resolutions refused because too many were under way.
     counter "sbc_resolve_refused" {shard} = resolve_full;
-    /// Turns of the run loop.
+    /// Iterations of the shard's event loop.
     counter "sbc_shard_turns" {shard} = turns;
-    /// Replicated writes that the store did not take.
+    /// Writes that the replicated store rejected.
     counter "sbc_store_refused_writes" {shard} = unstored;
     /// Longest time that messages waited for the shard.
     gauge "sbc_shard_queue_delay_microseconds" {shard} = queue_delay_us;
-    /// Work inside the core in microseconds.
+    /// Time that the shard spent processing, in microseconds.
     counter "sbc_shard_busy_microseconds" {shard} = busy_us;
 }
 

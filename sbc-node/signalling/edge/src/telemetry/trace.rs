@@ -108,7 +108,7 @@ impl TraceHub {
 impl Source for TraceHub {
     fn samples(&self, out: &mut Vec<Sample>) {
         samples! { out;
-            /// Operators who watch ladders.
+            /// Clients that are watching live SIP traces.
             gauge "sbc_trace_watchers" = self.watchers();
         }
     }

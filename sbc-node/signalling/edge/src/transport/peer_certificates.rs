@@ -68,8 +68,8 @@ impl PeerCertificates {
                     .port
                     .map_or_else(|| peer.host.to_string(), |port| format!("{}:{port}", peer.host));
                 samples! { out;
-                    /// The expiry of the certificate that a peer showed at this node's last
-                    /// connection to it, Unix time.
+                    /// Expiry, in Unix time, of the certificate that a peer presented on the last
+                    /// outbound connection.
                     gauge "sbc_trunk_certificate_expiry_seconds" {trunk: trunk.name(), peer: address} = expires_s;
                 }
             }

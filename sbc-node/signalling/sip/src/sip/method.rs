@@ -81,11 +81,10 @@ impl fmt::Display for Method {
 /// - 402: a [prepaid call](charging.md#prepaid-calls-ro) without credit
 /// - 403: an unknown source (`unknown-source = "reject"`); an access rule, a limit or a fraud
 ///   profile; a route or prefix with `reject`; REFER from a trunk with `transfers = "refuse"`; a
-///   phone that is not registered, uses another user's address, or registers too many contacts; a
-///   subscription or publication that its sender may not make; a phone's request that names
-///   none of the tenants; call forwarding to an emergency
-///   number; a stale STIR/SHAKEN signature with `invalid = "refuse"`; a challenge of the target
-///   that the SBC cannot answer
+///   phone that is not registered, uses another user's address, or registers too many contacts; an
+///   unauthorised SUBSCRIBE or PUBLISH; a phone's request that matches no tenant; call forwarding
+///   to an emergency number; a stale STIR/SHAKEN signature with `invalid = "refuse"`; a challenge
+///   of the target that the SBC cannot answer
 /// - 404: no route matches; a request for a user of another tenant;
 ///   a REGISTER for an unknown user, or for a domain that is not served
 /// - 405 with Allow: a known method that is not accepted here, such as REGISTER from a trunk; in a
@@ -112,44 +111,43 @@ impl fmt::Display for Method {
 ///   target has TLS ([tls.md](tls.md#sips))
 /// - 480: a user without a registered contact; a redirection without a usable contact; a forwarding
 ///   loop; a MESSAGE for an offline user that cannot be stored; a call that the SBC ended before it
-///   was answered; a key of a [shared line](shared-lines.md) that cannot be seized
+///   was answered; an appearance of a [shared line](shared-lines.md) that cannot be seized
 /// - 481: an in-dialog request, a CANCEL or a Replaces that matches nothing on any node; INFO
 ///   outside a call; NOTIFY without a subscription, unless its trunk has `unsolicited-notify`
 /// - 482: the same request arrived by several paths (merged request); a request has come back to
 ///   the proxy unchanged
 /// - 483: Max-Forwards is 0
 /// - 484: a feature code for call forwarding without its number
-/// - 486: the called user has set do not disturb, or has no idle key of its shared line
+/// - 486: the called user has set do not disturb, or has no idle shared line appearance
 /// - 487: the INVITE was cancelled
 /// - 488: SDP that cannot be parsed or has a forbidden address; no codec that any target allows, or
-///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity;
-///   `No Common Codec` if the answer has no codec of the offer; encryption that
-///   the trunk does not accept ([srtp.md](srtp.md)); only streams over TCP, other than
-///   relayed MSRP; `Insufficient Bandwidth` for a re-INVITE beyond `max-kbps`;
-///   active streams after the eighth `m=` line; a re-INVITE that would lose a running stream for
-///   one of these reasons (the call continues)
+///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity; `No Common Codec`
+///   if the answer has no codec of the offer; encryption that the trunk does not accept
+///   ([srtp.md](srtp.md)); only streams over TCP, other than relayed MSRP; `Insufficient Bandwidth`
+///   for a re-INVITE beyond `max-kbps`; active streams after the eighth `m=` line; a re-INVITE that
+///   would break an active stream for one of these reasons (the call continues)
 /// - 489: SUBSCRIBE without Event; a request to the SBC's own presence service for an event that it
 ///   does not serve
-/// - 491, 500 with Retry-After: an offer while another one is open (glare, RFC 3261 §14.2); 491
-///   also for a REFER before the answer or during a transfer
+/// - 491, 500 with Retry-After: an offer while another offer is pending (glare, RFC 3261 §14.2);
+///   491 also for a REFER before the answer or during a transfer
 /// - 500: every trunk of the route is down or disabled; no target could be reached; the best
 ///   response of any target was 420, 421, 422 or 503; a CSeq that is out of order
 /// - 501 with Allow: an unknown method
 /// - 502: the target of a proxied request has sent a 2xx without the sender's Via
 /// - 503 with Retry-After: this node is overloaded (a table or a shard's queue is full, or no media
-///   port is left), the caller is over its rate, the user database or the core registrar does not
-///   answer, or the node drains or stops
-/// - 503 without Retry-After: `Insufficient Bandwidth` beyond `max-kbps`; the charging system of a prepaid call does not answer;
-///   the trunk or group that the call goes to, or the prefix that it
-///   calls, is at its limit; the caller's trunk is disabled; a call [cannot follow its
-///   address](failover-rules.md#ringing-calls-in-a-planned-move); the name of the target does not
-///   resolve; a [required recording](recording.md#required-recordings) cannot begin. Without
-///   Retry-After, the status concerns this call only (RFC 3261 §21.5.4)
+///   port is left), the caller is over its rate, the user database or the upstream registrar does
+///   not answer, or the node drains or stops
+/// - 503 without Retry-After: `Insufficient Bandwidth` beyond `max-kbps`; the charging system of a
+///   prepaid call does not answer; the target trunk, group or prefix is at its limit; the caller's
+///   trunk is disabled; a ringing call
+///   [cannot move with its virtual IP](failover-rules.md#ringing-calls-in-a-planned-move); the name
+///   of the target does not resolve; a [required recording](recording.md#required-recordings)
+///   cannot begin. Without Retry-After, the status concerns this call only (RFC 3261 §21.5.4)
 /// - 504: no final response to a request other than INVITE, or no PRACK
 /// - 505: a SIP version that is not 2.0
 /// - 513: a message, its headers or its body is over the limit
 /// - 555: a REGISTER that names a push service which is not in `providers` (RFC 8599)
-/// - 580: a caller whose [preconditions](mobile.md#preconditions) are not met in time, or cannot be
+/// - 580: a caller whose [preconditions](mobile.md#preconditions) fail or time out
 /// - 603: a script or an application rejects a request without giving a status
 pub fn reason_phrase(status: u16) -> &'static str {
     match status {
