@@ -16,17 +16,17 @@ clusterDomain: cluster.local
 # Family of the pods' addresses: IPv4 or IPv6.
 ipFamily: IPv4
 
-# 1, or an odd number: 3 survive the loss of one, 5 of two. With a witness an even number. A change restarts no pod.
+# An odd number: 3 pods survive the loss of one, 5 the loss of two. With a witness, an even number. Scaling restarts no pod.
 replicas: 3
 
-# A small member that votes and stores the log, but takes no calls: with it, `replicas: 2` survive the loss of any one pod
+# A small member that votes and stores the Raft log, but handles no calls: with it, `replicas: 2` survives the loss of any one pod
 # (docs/operation/witness.md). It has the nodes' image, account, priority class, log, cluster and metrics ports, and the
-# times of [cluster]. In network.mode hostNetwork it uses its machine's network too.
+# timers of [cluster]. In network.mode hostNetwork it uses its machine's network too.
 #
 # - An upgrade does not restart it, because a node may be stopping at that time. Delete its pod when the nodes are ready.
 # - Turn it on or off together with `replicas`, while all pods are ready. No node restarts, and the pod that is no longer
-#   wanted leaves the cluster. Helm refuses such an upgrade if it would also replace the nodes. `helm rollback` and tools
-#   that only render the chart (Argo CD) cannot refuse it. Those must prune the witness after they have changed the rest.
+#   wanted leaves the cluster. Helm rejects this upgrade if it would also replace the nodes. `helm rollback` and tools
+#   that only render the chart (Argo CD) cannot reject it. They must prune the witness after they have changed the rest.
 witness:
   enabled: false
   # It holds the cluster's calls and registrations in memory, so raise the limit if you raise the nodes'.
@@ -35,30 +35,31 @@ witness:
     limits: {memory: 1Gi}
   # Its volume, or its emptyDir without `cluster.persistence.enabled`. The class is the nodes' if empty.
   persistence: {size: 2Gi, storageClass: ""}
-  # Not on the machine of a node, and not in the zone of one: required or preferred. A witness that fails together with
+  # Keeps the witness off the SBC nodes' machines and zones: required or preferred. A witness that fails together with
   # a node is of no use, so `nodes: preferred` is only for trials.
   topologySpread:
     nodes: required
     zones: preferred
-  # It gets none of these from the nodes. Name its machine if only two can carry calls, or it may occupy one of them.
+  # The witness inherits none of these. If only two machines can carry calls, pin the witness to a third machine.
   nodeSelector: {}
   tolerations: []
   affinity: {}
   podAnnotations: {}
   podLabels: {}
 
-# Several clusters behind one address (docs/operation/fleet.md). The pods of this release become its front, and each cell is
-# a further set. All have the values of this file. A cell has no Services and no TLS, so a trunk with TLS needs
-# `through-front`. The front has the console for all. Choose this at the install: an upgrade cannot change `enabled`.
+# Several clusters behind one address (docs/operation/fleet.md). The pods of this release become the edge proxy (front), and
+# each site cluster (cell) is another StatefulSet. All use the values of this file. A cell has no Services and no TLS, so a
+# trunk with TLS needs `through-front`. The front serves the console for all cells.
+# Choose this at the install: an upgrade cannot change `enabled`.
 fleet:
   enabled: false
-  # The host by which peers know the front, such as sip.example.net. If empty, its name inside Kubernetes, which
+  # The front's public host name or address, such as sip.example.net. If empty, its name inside Kubernetes, which
   # only peers in Kubernetes can use.
   address: ""
   # The host and port in Contact, by interface: {outside: "sip.example.net:5061"}. The default has the port of the
-  # interface's first listener, so set this if a trunk registers by another transport.
+  # interface's first listener, so set this if a trunk registers over another transport.
   addresses: {}
-  # `weight` and `tenants` are those of [[fleet.cell]]. `values` replaces values for one cell, such as its floating addresses:
+  # `weight` and `tenants` are those of [[fleet.cell]]. `values` replaces values for one cell, such as its virtual IPs:
   #   - {name: c, weight: 2, tenants: [c.example], values: {replicas: 5}}
   cells: [{name: a}, {name: b}]
   # Replaces values for the front, such as `resources`.
@@ -68,12 +69,12 @@ fleet:
   # A Secret with the fleet's keys; if empty, the chart makes them and keeps them. With tools that only render the chart
   # (helm template, Argo CD) make one and name it here.
   existingSecret: ""
-  # Its entries, of which the first seals. A new key takes three upgrades: [key, next], [next, key], [next].
+  # The Secret's entries; the first one signs messages. Key rotation takes three upgrades: [key, next], [next, key], [next].
   keys: [key]
 
 network:
   # pod:         pod addresses; calls move to another pod by re-INVITE.
-  # hostNetwork: the node's network; with cluster.addresses floating addresses on its segment. docs/start/kubernetes.md
+  # hostNetwork: the node's network; cluster.addresses adds virtual IPs on its segment. docs/start/kubernetes.md
   #              says what this needs.
   # multus:      secondary interfaces by annotation, one for each interface with `network`.
   mode: pod
@@ -82,7 +83,7 @@ network:
 interfaces:
   - name: inside
     # The listening address: pod (the pod's address), device:NAME (the address of a network device, such as
-    # net1 of Multus), or an address; or a list of these, such as the floating address of each group. Interfaces
+    # net1 of Multus), or an address; or a list of these, such as the virtual IP of each group. Interfaces
     # with different addresses may have the same ports.
     bind: pod
     # The address that peers see. from: bind (the same), pod, node, nodeExternal, nodeAnnotation (`value` is
@@ -95,7 +96,7 @@ interfaces:
     tlsSecrets: []
     # Or names from `certificates`, which the cluster orders itself.
     certificates: []
-    # More keys of this [[interface]], as in docs/reference/configuration.md:
+    # More settings of this [[interface]], as in docs/reference/configuration.md:
     #   tls.clients = "require"
     #   websocket.origins = "https://phone.example.com"
     config: ""
@@ -121,18 +122,18 @@ interfaces:
 # Certificates that the cluster orders and renews by ACME. `challenge`, `keyType` and `profile` are optional.
 #   - {name: public, domains: [sbc.example.net]}
 certificates: []
-# Their authority. Further keys of [acme], and [acme.dns], may stand in `config`.
+# The CA that issues them. Put other settings of [acme] and [acme.dns] in `config`.
 acme:
   directory: ""
   contact: ""
   acceptTerms: false
-  # The pods' port for HTTP challenges, which Services show as 80. 0 for 8080 in network.mode pod, and else 80.
+  # The pods' port for HTTP challenges, which Services show as 80. 0 means 8080 in network.mode pod, otherwise 80.
   port: 0
 
 # The rest of the configuration (trunks, groups, routes, guard, ...), TOML as in docs/reference/configuration.md. The chart
-# writes [[interface]], [cluster.join], [[cluster.address]] and some keys of [node], [admin], [metrics], [log], [cdr],
-# [history], [console], [control], [recording], [media], [trace], [hep], [acme] and [cluster]; other keys of these
-# sections may stand here.
+# writes [[interface]], [cluster.join], [[cluster.address]] and some settings of [node], [admin], [metrics], [log], [cdr],
+# [history], [console], [control], [recording], [media], [trace], [hep], [acme] and [cluster]; put other settings of
+# these sections here.
 config: |
   # No trunk, no route: every call is refused until there are some.
 
@@ -142,10 +143,10 @@ files: {}
 existingSecret: ""
 # files:   each pod reads `config` and `files` when it starts.
 # cluster: a hook applies trunks, routes and the other shared sections as a version of the cluster's configuration.
-#          No pod restarts, and the release fails if the cluster refuses the change. Provisioning needs this.
-#          A fleet always has it.
+#          No pod restarts, and the release fails if the cluster rejects the change. Provisioning needs this.
+#          A fleet always uses this mode.
 configuration: files
-# With `configuration: cluster`: apply a change although past calls would fail, or emergency calls go another way.
+# With `configuration: cluster`: apply a change even if it would reject calls that succeeded before, or reroute emergency calls.
 acceptLosses: false
 # Pods are replaced one by one when their configuration changes; false: `sbcctl config reload` applies it.
 rollOnChange: true
@@ -158,10 +159,10 @@ admin:
   port: 7443
   # A Secret with the keys ca.crt, tls.crt and tls.key. The certificate serves as server and as client, and names the
   # Service NAME-peers in full. If empty, the chart makes one and keeps it. With tools that only render the chart
-  # (helm template, Argo CD) make one and name it here. A fleet's cells use that of the front.
+  # (helm template, Argo CD) make one and name it here. A fleet's cells use the front's Secret.
   existingSecret: ""
 
-# The HTTP API for applications and portals, by HTTPS behind the Service NAME-control. Its tokens stand in `config`:
+# The HTTP API for applications and portals, by HTTPS behind the Service NAME-control. Set its tokens in `config`:
 #   [control]
 #   provision-token = "${file:/etc/sbc-secrets/provision-token}"
 control:
@@ -174,30 +175,30 @@ control:
 
 cluster:
   port: 7000
-  # none, reinvite (survivors re-INVITE from their own addresses) or address (floating addresses move).
+  # none, reinvite (survivors re-INVITE from their own addresses) or address (virtual IPs move).
   failover: reinvite
-  # Floating addresses, with failover: address. `prefer` is the ordinal or the name of the pod that takes the group.
+  # Virtual IPs (floating addresses), with failover: address. `prefer` is the ordinal or the name of the pod that takes the group.
   #   - {address: 192.0.2.10, device: eth0, group: 1, prefer: 0}
-  # In a cloud, `advertise` is its public address, and `routeTables` lists the route tables of AWS that lead to it.
+  # In a cloud, `advertise` is its public address, and `routeTables` lists the AWS route tables that route to it.
   addresses: []
-  # Tells a cloud which machine holds an address (docs/operation/cloud.md). Further keys of [cluster.cloud] may stand in `config`.
+  # Tells a cloud which machine holds an address (docs/operation/cloud.md). Put other [cluster.cloud] settings in `config`.
   cloud:
     # aws, probe or http; empty for none.
     provider: ""
     # aws: the machine's own if empty.
     region: ""
-    # probe: the port at which the load balancer asks.
+    # probe: the port for the load balancer's health check.
     port: 7080
-    # http: the operator's service.
+    # http: the URL of your own service.
     url: ""
-  # The leader spreads the groups over the pods, and returns each to the pod that it prefers.
+  # The leader spreads the virtual IP groups over the pods, and returns each to the pod that it prefers.
   balance: false
   # The time for which a pod may be silent before the others take over; 1280ms if empty. On a LAN, 300ms keeps
   # the silence below 400 ms (docs/operation/failover.md).
   handover: ""
-  # serve: without a majority new calls go on, counted as unprotected; reject: 503.
+  # New calls without a majority. serve: accept them without replication; reject: answer 503.
   onQuorumLoss: serve
-  # The join key lets pods make and find their cluster. A Secret with the key `join-key` (32 bytes or
+  # The join key lets pods form and join their cluster. A Secret with the key `join-key` (32 bytes or
   # more); if empty, the chart makes one with the first install and keeps it. With tools that only
   # render the chart (helm template, Argo CD) make one and name it here.
   existingSecret: ""
@@ -212,7 +213,7 @@ cluster:
     # 1.27 and Helm 3.8.
     whenScaled: Retain
     whenDeleted: Retain
-  # Of the emptyDir.
+  # Size limit of the emptyDir, without persistence.
   sizeLimit: 2Gi
 
 # Before a pod stops, its calls move to the others.
@@ -224,7 +225,7 @@ drain:
 
 kernelMedia:
   # Relays media in the kernel of the pod's network namespace. This needs NET_ADMIN, and for the fastest backend
-  # BPF and PERFMON. With NET_RAW as well, media ports need no sockets. The chart adds by itself what floating addresses
+  # BPF and PERFMON. With NET_RAW as well, media ports need no sockets. The chart adds the capabilities that virtual IPs
   # and ports below 1024 need. docs/start/kubernetes.md says what the nodes and the namespace must allow.
   enabled: false
   capabilities: [NET_ADMIN, NET_RAW, BPF, PERFMON]
@@ -237,8 +238,8 @@ cdr:
   enabled: true
   # In the pod's data volume.
   file: /var/lib/sbc/cdr/cdr.jsonl
-  # The size of the CDRs that a pod keeps. Its copies of other pods' CDRs take up to twice as much. 0 for a third of
-  # the room that the rest leaves in the volume, at most 3,100.
+  # The size of the CDRs that a pod keeps. Its copies of other pods' CDRs take up to twice as much. 0 means a third of
+  # the volume's remaining space, at most 3,100.
   maxMebibytes: 0
 
 # Past calls for `sbcctl calls search` and the console, in the pod's data volume. The console turns it on, too.
@@ -279,11 +280,11 @@ recording:
     bucket: ""
     region: ""
     prefix: ""
-    # true puts the bucket before the host name, and false into the path.
+    # true: virtual-hosted-style URLs (bucket in the host name); false: path-style URLs.
     virtualHost: false
     # A Secret with the keys `access-key` and `secret-key`. Needed.
     existingSecret: ""
-    # A file with the endpoint's authority, such as /etc/sbc-secrets/s3.pem. Without it, those of the image count.
+    # The endpoint's CA certificate, such as /etc/sbc-secrets/s3.pem. Default: the image's CA bundle.
     ca: ""
 
 metrics:
@@ -295,8 +296,8 @@ metrics:
 # OpenTelemetry traces by OTLP/gRPC to http://HOST:PORT or https://HOST:PORT; none without an endpoint.
 tracing:
   endpoint: ""
-  # For https: a file with the collector's authority, such as /etc/sbc-secrets/collector.pem. Without it, the
-  # authorities of the image count.
+  # For https: the collector's CA certificate, such as /etc/sbc-secrets/collector.pem.
+  # Default: the image's CA bundle.
   ca: ""
   sample: 0.01
 # HEP v3 to Homer; off without a collector.
@@ -320,7 +321,7 @@ topologySpread:
   zones: preferred
 podAnnotations: {}
 podLabels: {}
-# Safe sysctls, such as net.ipv4.ip_local_port_range; not those of the network with hostNetwork.
+# Safe sysctls, such as net.ipv4.ip_local_port_range; network sysctls are not allowed with hostNetwork.
 sysctls: []
 extraEnv: []
 
@@ -328,7 +329,7 @@ serviceAccount:
   create: true
   name: ""
   annotations: {}
-  # Pods ask the API whether they will come back, and for the addresses of their nodes.
+  # Pods use the Kubernetes API to tell a restart from a scale-down, and to read their node's addresses.
   automountToken: true
 rbac:
   # Lets a pod read its own StatefulSet and, where an interface advertises an address of the node, nodes. If this

@@ -7,7 +7,7 @@ groups:
         for: 5s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: no majority confirms this node"
+          summary: "{{ $labels.instance }}: this node cannot reach a majority of the cluster"
           runbook_url: docs/operation/runbook.md#sbcnoquorum
       - alert: SbcNodeGone
         # A job may have any name: a target that had the SBC's metrics within a day is a node.
@@ -31,26 +31,26 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: calls are answered before the cluster holds them"
+          summary: "{{ $labels.instance }}: calls are answered before they are replicated, and may not survive a node failure"
           runbook_url: docs/operation/runbook.md#sbccallsunprotected
       - alert: SbcRecordsUnreadable
         expr: increase(sbc_cluster_records_unreadable_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: a call could not be carried on: its record is not readable"
+          summary: "{{ $labels.instance }}: a call could not be taken over because its replicated state is unreadable"
           runbook_url: docs/operation/runbook.md#sbcrecordsunreadable
       - alert: SbcFloatingAddressFailing
         expr: increase(sbc_cluster_address_errors_total[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: a floating address could not be taken, kept or given up"
+          summary: "{{ $labels.instance }}: a virtual IP could not be added, refreshed or removed"
           runbook_url: docs/operation/runbook.md#sbcfloatingaddressfailing
       - alert: SbcTrunkDown
         expr: max by (trunk) (sbc_trunk_up) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "trunk {{ $labels.trunk }} takes no calls on any node"
+          summary: "trunk {{ $labels.trunk }} is unavailable on all nodes"
           runbook_url: docs/operation/runbook.md#sbctrunkdown
       - alert: SbcCallsFailing
         expr: max by (name) (sbc_named_alarms{kind="calls"}) > 0
@@ -85,10 +85,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: trunk {{ $labels.trunk }} accepts no registration, so it sends no calls"
+          summary: "{{ $labels.instance }}: trunk {{ $labels.trunk }} is not registered, so its inbound calls will not arrive"
           runbook_url: docs/operation/runbook.md#sbcregistrationlost
       - alert: SbcCertificateExpires
-        # In the last quarter of its lifetime, and 30 days before its end at the earliest.
+        # Fires in the last quarter of the certificate's lifetime, but no earlier than 30 days before it expires.
         expr: >-
           sbc_certificate_expiry_seconds - time() < 30 * 86400
           unless sbc_certificate_expiry_seconds - time() > sbc_certificate_lifetime_seconds / 4
@@ -120,7 +120,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: calls end because no media comes"
+          summary: "{{ $labels.instance }}: calls are ending with a media timeout"
           runbook_url: docs/operation/runbook.md#sbcmediatimeouts
       - alert: SbcDatagramsDropped
         expr: |
@@ -136,7 +136,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a signalling shard works more than 85 % of the time"
+          summary: "{{ $labels.instance }}: a signalling shard is busy more than 85 % of the time"
           runbook_url: docs/operation/runbook.md#sbcbusy
       - alert: SbcCdrsFailing
         expr: increase(sbc_cdr_errors_total[5m]) > 0 or sbc_cdr_queued > 1000
@@ -169,7 +169,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a new configuration was refused, and the old one is in force"
+          summary: "{{ $labels.instance }}: a new configuration was rejected, and the old one is still active"
           runbook_url: docs/operation/runbook.md#sbcconfigurationrefused
       # Nodes differ for a while during a rolling update.
       - alert: SbcConfigurationsDiffer
@@ -184,9 +184,9 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the cloud does not deliver a floating address here, or would not"
+          summary: "{{ $labels.instance }}: the cloud does not route a virtual IP to this node, or could not after a failover"
           runbook_url: docs/operation/runbook.md#sbccloudfailing
-      # All alarms of `sbcctl status` that no other rule looks at.
+      # All alarms of `sbcctl status` that no other rule covers.
       - alert: SbcAlarm
         expr: sbc_alarms{kind!~"cloud|records|quorum|registration|trunk|calls|asr|mos|no-audio|node|certificate|recording-disk|configuration|drift"} > 0
         for: 5m

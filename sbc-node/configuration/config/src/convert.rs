@@ -317,7 +317,7 @@ fn admin(cx: &mut Context<'_>, admin: &raw::Admin) -> AdminConfig {
         (Some(listen), None) => {
             cx.dependent(
                 listen.span(),
-                "admin over TCP needs [admin.tls]: it is never served bare",
+                "admin over TCP needs [admin.tls]: it is never served without TLS",
             );
             None
         }

@@ -132,7 +132,7 @@ fn check_provisioned_tls(cx: &mut Context<'_>, file: &raw::File) {
             let Some(owner) = owners.get(&server) else { continue };
             if rules(trunk).into_iter().zip(rules(owner)).any(|(has, first)| has && !first) {
                 let message = format!(
-                    "its keys for TLS would also apply to trunk \"{}\" of the operator's shared configuration",
+                    "its TLS settings would also apply to trunk \"{}\" of the operator's shared configuration",
                     owner.name.get_ref()
                 );
                 cx.dependent(peer.span(), message);

@@ -116,7 +116,7 @@ const PUBLIC_ADDRESS: Question = Question {
     fallback: Fallback::Earlier(0),
 };
 const INSIDE_ADDRESS: Question = Question {
-    text: "Address of this machine on the side of the PBX",
+    text: "Address of this machine towards the PBX",
     example: "10.0.0.10",
     kind: Kind::Ipv4,
     fallback: Fallback::Earlier(0),
@@ -275,7 +275,7 @@ pub const TEMPLATES: &[Template] = &[
         questions: &[
             OWN_ADDRESS,
             PUBLIC_ADDRESS,
-            Question { text: "Address of this machine on the side of Asterisk", ..INSIDE_ADDRESS },
+            Question { text: "Address of this machine towards Asterisk", ..INSIDE_ADDRESS },
             Question { text: "Address of Asterisk", ..PBX },
             CARRIER,
         ],

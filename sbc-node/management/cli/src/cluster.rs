@@ -42,7 +42,7 @@ pub(super) enum Cluster {
         seeds: Vec<String>,
     },
     /// Turn a stopped node into a one-node cluster after the majority is permanently lost. Works on
-    /// the node's data directory or a copy of it. Without `--the-others-are-lost`, only reports
+    /// the node's data directory or a backup of it. Without `--the-others-are-lost`, only reports
     /// what would be kept and lost.
     Recover {
         /// The data directory: `[cluster] data`.
@@ -240,7 +240,7 @@ fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
         } else {
             println!("the calls are forgotten without a CDR; --calls keep continues them");
         }
-        println!("permanently removed: {}", found.others.join(", "));
+        println!("members that recovery removes permanently: {}", found.others.join(", "));
         println!(
             "lost: what the others wrote after {} and this node never got; if they still run, both sides",
             found.last

@@ -27,7 +27,7 @@ pub(super) const NO_MAJORITY: &str =
 /// The reasons by which a node says that another member has not answered it at all.
 const NO_ANSWER: [&str; 2] = ["did not answer in time", "cannot be reached"];
 
-const NOT_MOVED: &str = "the node refuses new calls, but its floating addresses may stay with it";
+const NOT_MOVED: &str = "the node rejects new calls, but it may still hold its virtual IPs";
 
 /// The options of a drain.
 pub(super) struct Order {

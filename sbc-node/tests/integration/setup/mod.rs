@@ -182,7 +182,8 @@ fn additions_give_the_same_calls_in_any_order() {
         let mut out = init_with(&format!("--template carriers --add {first}"), &file);
         out += &init_with(&format!("--add {later}"), &file);
         let public = |part: &str| {
-            let line = out.lines().find(|line| line.ends_with(&format!("numbers of the {part}")));
+            let line =
+                out.lines().find(|line| line.ends_with(&format!("DID prefix of the {part}")));
             line.and_then(|line| line.split([' ', ':']).find(|word| word.starts_with('+'))).unwrap()
         };
         let ours = out.split("phone 101@").nth(1).and_then(|rest| rest.split(':').next()).unwrap();

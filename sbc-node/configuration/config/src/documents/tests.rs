@@ -334,7 +334,7 @@ fn a_provisioned_trunk_changes_no_tls_of_the_operator() {
         let keys = json!({ "class": "customers", "peers": peer, "sources": "192.0.2.9", "tls-wildcards": true });
         joined(&shared(), &with_trunk("acme", &keys)).err().unwrap_or_default()
     };
-    let is_refused = |peer| wild(peer).iter().any(|one| one.message.contains("keys for TLS would"));
+    let is_refused = |peer| wild(peer).iter().any(|one| one.message.contains("TLS settings would"));
     assert!(is_refused("198.51.100.7"), "{:?}", wild("198.51.100.7"));
     assert!(!is_refused("192.0.2.9"));
 }

@@ -363,7 +363,7 @@ impl Attempts<'_> {
             Err(status) if self.options.accept_losses => Some(super::replay::failed(&status)),
             Err(status) => {
                 return Err(ChangeError::Unavailable(format!(
-                    "no calls could be replayed: {}; --accept-losses continues",
+                    "no calls could be replayed: {}; --accept-losses continues without the replay",
                     status.message()
                 )));
             }

@@ -93,7 +93,7 @@ fn merge(replies: Vec<(&str, pb::ListRegistrationsReply)>) -> Phones<'_> {
 }
 
 fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
-    let titles = ["User", "State", "Reachability", "Contact", "Last seen", "Expires in", ""];
+    let titles = ["User", "State", "Source address", "Contact", "Last seen", "Expires in", ""];
     let mut table = Table::new(&titles, "No such user is registered.")
         .wide(3)
         .numbers(4..7)

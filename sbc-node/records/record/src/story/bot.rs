@@ -19,7 +19,7 @@ pub(super) fn course(record: &ShownCall) -> Vec<String> {
         lines.push(format!("The bot's WebSocket opened in {}, and {audio}.", span(ms)));
     }
     if let Some(by) = &bot.answered_by {
-        lines.push(format!("The detection of answering machines said: {by}."));
+        lines.push(format!("Answering machine detection result: {by}."));
     }
     if let Some(fault) = &bot.script_fault {
         lines.push(format!("The bot's TwiML had a fault: {fault}."));
@@ -39,7 +39,7 @@ pub(super) fn course(record: &ShownCall) -> Vec<String> {
         None => {}
     }
     if bot.lost {
-        lines.push("The SBC gave the bot up.".to_owned());
+        lines.push("The SBC gave up on the bot.".to_owned());
     }
     lines
 }

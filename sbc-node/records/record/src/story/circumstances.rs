@@ -55,7 +55,7 @@ pub fn offline(
     before_ms: u64,
 ) -> Finding {
     let event = match end {
-        RegistrationEnd::Refused => "Its last attempt to register was refused",
+        RegistrationEnd::Refused => "Its last attempt to register was rejected",
         RegistrationEnd::Removed | RegistrationEnd::Expired | RegistrationEnd::Gone => {
             "Its registration ended"
         }
@@ -64,10 +64,10 @@ pub fn offline(
         RegistrationEnd::Removed => "Switch the phone or its app on, or sign in again.",
         RegistrationEnd::Expired => "Check the power and the network of the phone.",
         RegistrationEnd::Gone => {
-            "Check the network of the phone. If this happens often, look for a router that forgets idle connections."
+            "Check the network of the phone. If this happens often, look for a NAT router that drops idle connections."
         }
         RegistrationEnd::Refused => {
-            "Check the account on the phone against the reason for the refusal."
+            "Check the account on the phone against the reason for the rejection."
         }
     };
     let from = if source.is_empty() { String::new() } else { format!(", from {source}") };

@@ -118,7 +118,9 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
         let outcome = match &attempt.failure {
             Some(_) if attempt.is_out_of_reach() => "the callee is out of reach".to_owned(),
             Some(failure) => failure.clone(),
-            None if attempt.status >= 300 => format!("it refused the call with {}", attempt.status),
+            None if attempt.status >= 300 => {
+                format!("it rejected the call with {}", attempt.status)
+            }
             None => "it took the call".to_owned(),
         };
         story.more(format!("Tried {}: {outcome}.", record.place(&attempt.trunk, attempt.peer)));
@@ -250,7 +252,7 @@ fn skipped_trunks(record: &ShownCall) -> impl Iterator<Item = String> {
         let why = match &skipped.state {
             Some(Unusable::Disabled) => "it was disabled",
             Some(Unusable::Full) => "it had reached its `max-calls` or `max-cps`",
-            Some(Unusable::Down) => "it was down, or had asked for a pause",
+            Some(Unusable::Down) => "it was down, or had sent a Retry-After",
             Some(Unusable::Later(_)) | None => "it could not take calls",
         };
         format!("Trunk {} was skipped: {why}.", skipped.trunk)

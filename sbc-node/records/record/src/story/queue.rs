@@ -9,7 +9,8 @@ use crate::shown::ShownCall;
 /// The origin of a call to an agent or a parker.
 pub(super) fn offer(record: &ShownCall) -> Option<String> {
     let room = record.room().filter(|_| record.is_offer())?.title();
-    let wait = record.transfer_of.as_ref().map(|call| format!(" Its wait is call {call}."));
+    let wait =
+        record.transfer_of.as_ref().map(|call| format!(" The wait in the queue is call {call}."));
     Some(format!("The {room} made this call for the caller.{}", wait.unwrap_or_default()))
 }
 
@@ -34,14 +35,14 @@ pub(super) fn end(record: &ShownCall) -> Option<String> {
     let waited = span(record.wait_ms()?);
     let queue = record.queue.as_ref()?;
     let party = queue.agent.as_deref().unwrap_or("Somebody");
-    let goes_on = "Their talk is a call of its own.";
+    let goes_on = "The conversation has a separate CDR.";
     Some(match queue.outcome {
         QueueOutcome::Abandoned => format!("The caller gave up. It had waited {waited}."),
         QueueOutcome::Answered => {
             format!("Agent {party} took the caller, who had waited {waited}. {goes_on}")
         }
         QueueOutcome::Retrieved => {
-            format!("{party} fetched the caller, who had waited {waited}. {goes_on}")
+            format!("{party} retrieved the caller, who had waited {waited}. {goes_on}")
         }
         QueueOutcome::Returned => {
             format!("The caller had waited {waited}, and rang {party} back. {goes_on}")

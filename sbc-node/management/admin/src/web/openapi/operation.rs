@@ -119,7 +119,7 @@ pub(super) fn errors() -> Map<String, Value> {
     let errors = [
         (400, "The request is malformed."),
         (401, "The token is missing or wrong."),
-        (403, "The token is that of another part of the API, or the change is outside its scope."),
+        (403, "The token is for another part of the API, or the change is outside its scope."),
         (404, "There is nothing of that name."),
         (408, "The body did not arrive in time."),
         (409, "The present state does not allow it."),

@@ -58,8 +58,8 @@ pub(super) fn side_is_silent(record: &ShownCall) -> Option<Finding> {
          check `latch` of the trunk."
             .to_owned()
     } else {
-        "Either that side sent none, or it was lost on the way. Check that firewalls let in the \
-         `ports` of the interface by UDP."
+        "Either that side sent none, or it was lost on the way. Check that firewalls allow the \
+         interface's `ports` (UDP)."
             .to_owned()
     };
     Finding::new(kind, facts.join(" "), advice)
@@ -142,7 +142,7 @@ fn loss_or_jitter(record: &ShownCall, side: Side, audio: &Media) -> Option<Findi
         return Finding::new(
             "loss",
             format!(
-                "{percent} % of the audio from {who} was lost before it came here, from {at}: {} of {} packets.",
+                "{percent} % of the audio from {who} was lost before it reached the SBC, from {at}: {} of {} packets.",
                 audio.lost,
                 audio.expected()
             ),
@@ -153,8 +153,10 @@ fn loss_or_jitter(record: &ShownCall, side: Side, audio: &Media) -> Option<Findi
         let ms = audio.jitter_us / 1_000;
         return Finding::new(
             "jitter",
-            format!("The audio from {who} came unevenly, from {at}: its jitter was {ms} ms."),
-            "Check whether other traffic fills the line of that side, and give voice priority in its router.",
+            format!(
+                "The audio from {who} arrived with high jitter, from {at}: its jitter was {ms} ms."
+            ),
+            "Check whether other traffic congests that side's link, and prioritise voice (QoS) in its router.",
         );
     }
     None
@@ -173,7 +175,7 @@ fn delay_or_low_mos(record: &ShownCall, side: Side, audio: &Media) -> Option<Fin
             "delay",
             format!("The audio took {ms} ms to {who} and back, at {at}."),
             "With such a delay people talk over each other. Look for a detour in the network of that side, \
-                 such as a VPN, or for a full line.",
+                 such as a VPN, or for a congested link.",
         );
     }
     if let Some(mos) = audio.mos.filter(|mos| *mos < BAD_MOS) {

@@ -65,7 +65,7 @@ pub(super) fn misbehaved(record: &ShownCall) -> Option<Finding> {
         return Finding::new(
             "bot-lost",
             format!(
-                "The bot of trunk {trunk} was lost for good.{}{before}",
+                "The bot of trunk {trunk} was lost and did not reconnect.{}{before}",
                 end.unwrap_or_default()
             ),
             "See the bot's log; 1006 is a connection that broke or fell silent. `on-loss` sends the caller \

@@ -94,7 +94,7 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
                 "One side stopped refreshing the session timer, and the call ended after {lasted}."
             ),
             "The ladder shows whose refresh is missing. If calls always end after the same time, look for a \
-             firewall that forgets the connection.",
+             firewall or NAT that drops idle connections.",
         ),
         EndCause::MediaTimeout if record.bot.is_some() => (
             "No audio came from the other side of the bot for so long that the call was ended."
@@ -108,12 +108,12 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
              sets the time.",
         ),
         EndCause::PeerGone => (
-            format!("After {lasted}, one side no longer knew the call or did not answer."),
+            format!("After {lasted}, one side no longer knew the dialog or did not respond."),
             "The ladder shows which side. Check whether its phone or PBX was restarted, or lost the network.",
         ),
         EndCause::MediaSecurity => (
             "The audio could not be encrypted as the two sides had agreed.".to_owned(),
-            "Either a phone showed another certificate than its SDP, or all nodes were down and the SRTP keys \
+            "Either a phone's certificate did not match its SDP fingerprint, or all nodes were down and the SRTP keys \
              were lost. The log says which.",
         ),
         EndCause::NotRecorded => (
@@ -125,29 +125,29 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
             "`sbcctl status` shows a disk that is full or too slow, `sbcctl trunks list` a recorder that is down.",
         ),
         EndCause::DurationLimit => (
-            format!("After {lasted}, the call reached the longest time that is allowed."),
+            format!("After {lasted}, the call reached the maximum call duration."),
             "`max-duration` of its trunks sets it, unless a script or an application has set another.",
         ),
         EndCause::NoCredit => (
-            "The call is prepaid, and the charging system gave it no credit, or no more."
+            "The call is prepaid, and the charging system granted no credit, or the credit ran out."
                 .to_owned(),
             "Look at the account there. `sbcctl status` shows a charging system that does not answer.",
         ),
         EndCause::NoAgent => (
             format!("After {lasted}, no agent had taken the call, and it had to leave its queue."),
-            "`sbcctl queues agents` shows who is logged in. `fallback` of the queue sends such callers on.",
+            "`sbcctl queues agents` shows who is logged in. The queue's `fallback` sets an overflow destination.",
         ),
         EndCause::Shutdown => (
             format!("Node {node} was stopped during the call."),
             "Drain a node before you stop it: `sbcctl node drain --wait`.",
         ),
         EndCause::Crash => (
-            format!("Node {node} died during the call, and no other node carried it on."),
+            format!("Node {node} died during the call, and no other node took it over."),
             "See its log. With a cluster, calls outlive their node.",
         ),
         EndCause::AddressMoved => (
             format!(
-                "The floating address of the call left node {node}, and the call could not follow."
+                "The call's virtual IP left node {node}, and the call could not follow."
             ),
             "The log of that node says why it gave up the address.",
         ),

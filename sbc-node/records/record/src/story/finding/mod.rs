@@ -297,7 +297,7 @@ mod tests {
             (transfer, "A route forbids calls to 0049301234 for 201@a (route out)."),
             (
                 forwarding,
-                "The call to 0049301234 could not be sent on. A route forbids calls to its new target \
+                "The call to 0049301234 could not be forwarded. A route forbids calls to its new target \
                  for the party that sent it on (route bar, sent on to +49900123).",
             ),
             (locked, "The call to 0049301234 is not allowed (user 201@a is locked)."),

@@ -24,7 +24,9 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
             QueueOutcome::Unattended => {
                 ("no-agent", "No agent was present. `sbcctl queues agents` shows their states.")
             }
-            _ if is_slot => ("queue-full", "A slot holds one call. Park the next in another."),
+            _ if is_slot => {
+                ("queue-full", "A park slot holds one call. Park the next call in another slot.")
+            }
             _ => (
                 "queue-full",
                 "`size` of the queue sets how many may wait, and `fallback` takes the others.",
@@ -53,12 +55,12 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
             Finding::new(
                 "callback",
                 what,
-                "`sbcctl queues abandoned` lists it until it is reached.",
+                "`sbcctl queues abandoned` lists the caller until a callback succeeds.",
             )
         }
         QueueOutcome::Timeout if record.cause == Some(EndCause::Transferred) => {
             let what = format!(
-                "Nobody took the caller in {waited}, so it went to the `fallback` of {title}."
+                "Nobody answered within {waited}, so the call went to the `fallback` of {title}."
             );
             Finding::new("no-agent", what, advice)
         }

@@ -10,7 +10,7 @@ pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
     let refusal = record.refusal.as_ref()?;
     let (mut what, mut advice) = explain(record, refusal)?;
     if !record.attempts.is_empty() {
-        what = format!("The call to {} could not be sent on. {what}", called(record));
+        what = format!("The call to {} could not be forwarded. {what}", called(record));
     }
     if let Some(limit) = &record.limit {
         what = format!("{what} {}", limit_fact(limit));
@@ -39,12 +39,12 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
         ),
         RejectCause::TrunkDisabled => (
             format!("An operator has disabled the caller's trunk {trunk}."),
-            format!("`sbcctl trunks enable {trunk}` lets its calls in again."),
+            format!("`sbcctl trunks enable {trunk}` enables it again."),
         ),
         RejectCause::NoRoute if is_sent_on(record) => (
             format!("No route of {caller} leads to {number}{detail}."),
             "`sbcctl route explain` with `--caller` or `--tenant` shows why each route does not fit. A user of \
-             another tenant is reached only by its public number."
+             another tenant is reached only by its DID."
                 .to_owned(),
         ),
         RejectCause::NoRoute => (
@@ -84,20 +84,20 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
             "Raise the limit in `[[guard.limit]]` if this is normal traffic.".to_owned(),
         ),
         RejectCause::Overload => (
-            format!("Node {} had more to do than it could, and refused new calls.", record.node),
+            format!("Node {} was overloaded and rejected new calls.", record.node),
             "`sbcctl top` shows what keeps it busy. Spread the calls, or give it more processors."
                 .to_owned(),
         ),
         RejectCause::Fraud => (
             match is_sent_on(record) {
                 true => format!("A limit against toll fraud was reached for {caller}{detail}."),
-                false => format!("The caller {caller} was beyond a limit against toll fraud{detail}."),
+                false => format!("The caller {caller} exceeded a limit against toll fraud{detail}."),
             },
             "Make sure that nobody misuses the caller's system before you raise the limit.".to_owned(),
         ),
         RejectCause::Script => (
             format!(
-                "Your script or an application refused the call with {} {}{detail}.",
+                "Your script or an application rejected the call with {} {}{detail}.",
                 record.status, record.reason
             ),
             "Look there for the reason.".to_owned(),
@@ -124,7 +124,7 @@ fn sender(record: &ShownCall) -> String {
     match &record.user {
         _ if !is_sent_on(record) => caller_number(record),
         Some(user) if record.attempts.is_empty() => user.clone(),
-        Some(_) | None => "the party that sent it on".to_owned(),
+        Some(_) | None => "the party that forwarded it".to_owned(),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::Unreachable => (
             "unreachable",
-            format!("Nothing accepts calls at {target}: the connection was refused, or no way leads there."),
+            format!("Nothing accepts calls at {target}: the connection was refused, or there is no route to the host."),
             "Check address, port and transport in `peers`, whether the other system runs, and firewalls."
                 .to_owned(),
         ),
@@ -42,7 +42,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::Password => (
             "credentials",
-            format!("{target} wants a password: {why}."),
+            format!("{target} requires authentication: {why}."),
             format!("Check `credentials` of the trunk {trunk} against what the other side gave you."),
         ),
         AttemptCause::Silent => (
@@ -54,7 +54,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::NoProgress => (
             "no-progress",
-            format!("{target} took the call with 100 Trying, but it never rang."),
+            format!("{target} responded with 100 Trying, but it never rang."),
             "The fault is behind that server, so ask its operator. `no-progress` in `failover` of the trunk sets \
              how long the SBC waits."
                 .to_owned(),
@@ -84,7 +84,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::Insecure => (
             "encryption",
-            format!("The caller demands encryption all the way, and {target} has none."),
+            format!("The caller requires TLS on every hop (sips:), and {target} does not use TLS."),
             "Give the trunk `transport = \"tls\"`, or let the caller dial `sip:` instead of `sips:`."
                 .to_owned(),
         ),
@@ -100,15 +100,15 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         AttemptCause::Offline if attempt.is_out_of_reach() => (
             "out-of-reach",
-            format!("The call to {} names nobody that its sender may reach.", called(record)),
-            "A user of another tenant is reached only by its public number, and a park slot only by a \
+            format!("The call to {} matches no user that the caller may reach.", called(record)),
+            "A user of another tenant is reached only by its DID, and a park slot only by a \
              transfer in its own tenant."
                 .to_owned(),
         ),
         AttemptCause::Offline => (
             "offline",
             format!("The phone of {} is not registered.", called(record)),
-            "`sbcctl registrations show USER` says when it was last seen, and why it was refused."
+            "`sbcctl registrations show USER` says when it was last seen, and why it was rejected."
                 .to_owned(),
         ),
         AttemptCause::DoNotDisturb => (
@@ -119,7 +119,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         AttemptCause::LineBusy => (
             "line-busy",
             format!("All shared line appearances of {} were in use.", called(record)),
-            "Nothing is broken. `appearances` of the user sets their number.".to_owned(),
+            "Nothing is broken. `appearances` of the user sets how many there are.".to_owned(),
         ),
         AttemptCause::Cancelled
         | AttemptCause::Forwarded
@@ -171,10 +171,10 @@ fn tls_advice(fault: Option<TlsFault>) -> &'static str {
             "Check the clock of this machine. If it is right, the other side has to renew its certificate."
         }
         Some(TlsFault::OtherName) => {
-            "Write the name that stands in the certificate into `peers`, not an address."
+            "In `peers`, use the host name from the certificate, not an IP address."
         }
         Some(TlsFault::UnknownAuthority) => {
-            "Add the authority's certificate to `tls.ca`, if you trust it."
+            "Add the CA's certificate to `tls.ca`, if you trust it."
         }
         Some(TlsFault::NoTls) => {
             "Check the port and the transport in `peers`: 5061 is usual for TLS, 5060 for the others."
@@ -207,7 +207,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         603 | 607 | 608 => (
             "declined",
             format!("{target} declined the call to {number}.{said}"),
-            "Usual reasons: the called person, or a filter against unwanted calls. A signed caller number helps with filters.",
+            "Usual reasons: the called person, or a filter against unwanted calls. A signed caller ID (STIR/SHAKEN) helps with filters.",
         ),
         404 | 410 | 484 | 485 | 604 => (
             "number",
@@ -222,12 +222,10 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         401 | 403 | 407 => (
             "forbidden",
             format!("{target} does not allow this call: it answered {status}.{said}"),
-            "Usual reasons: it does not know your address, the caller number is not yours, or the \
+            "Usual reasons: it does not know your address, the caller ID is not yours, or the \
              destination is blocked. Ask its operator, with the time and the Call-ID.",
         ),
-        402 => {
-            ("credit", format!("{target} wants money first.{said}"), "Top up the account there.")
-        }
+        402 => ("credit", format!("{target} requires payment.{said}"), "Top up the account there."),
         415 | 488 | 606 => (
             "codec",
             format!(
@@ -245,7 +243,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         408 => (
             "not-answered",
             format!("{target} got no answer from {number} in time.{said}"),
-            "Try again. If it stays so, ask its operator.",
+            "Try again. If the problem persists, ask its operator.",
         ),
         500..=599 => (
             "far-end-trouble",
@@ -254,7 +252,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         ),
         _ => (
             "refused",
-            format!("{target} refused the call with {status}.{said}"),
+            format!("{target} rejected the call with {status}.{said}"),
             "Ask its operator, with the time and the Call-ID.",
         ),
     };
