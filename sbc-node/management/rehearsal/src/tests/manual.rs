@@ -27,9 +27,9 @@ fn repository() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// The first block of code below a heading of a guide, with a hash in place of each `…`.
+/// The first block of code below a heading of a reference page, with a hash in place of each `…`.
 fn example(page: &str, heading: &str) -> String {
-    let text = std::fs::read_to_string(repository().join("docs/guides").join(page)).unwrap();
+    let text = std::fs::read_to_string(repository().join("docs/reference").join(page)).unwrap();
     let (_, section) = text.split_once(&format!("# {heading}\n")).expect(heading);
     let block = section.split("```").nth(1).and_then(|block| block.split_once('\n'));
     let block = block.expect(heading).1;
@@ -97,7 +97,7 @@ fn the_printed_users_and_services_of_an_office_fit_together() {
     for heading in ["Extensions and DID numbers", "BLF (busy lamp field)"] {
         config.push_str(&example("office.md", heading));
     }
-    config.push_str(&example("push.md", "Push notifications"));
+    config.push_str(&example("phones.md", "Push notifications"));
     config.push_str(&example("phones.md", "PBXs that register"));
     let calls =
         ["carrier +4989100 +493055510 200 phones", "carrier +4989100 +493055577 200 phones"];
