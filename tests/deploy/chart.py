@@ -26,11 +26,9 @@ MODES = ["pod", "host", "multus", "single"]
 
 def manual():
     """The examples of the manual: objects that the API takes, and values that work."""
-    shown = []
-    for page in ["start/kubernetes.md", "operation/kubernetes-operation.md"]:
-        with open(os.path.join(ROOT, "docs", page)) as file:
-            parts = file.read().split("```")
-        shown += [yaml.safe_load(part[len("yaml"):]) for part in parts if part.startswith("yaml\n")]
+    with open(os.path.join(ROOT, "docs", "reference", "kubernetes.md")) as file:
+        parts = file.read().split("```")
+    shown = [yaml.safe_load(part[len("yaml"):]) for part in parts if part.startswith("yaml\n")]
     check("the manual has examples", len(shown) > 2, shown)
     for example in shown:
         if "kind" in example:
