@@ -43,6 +43,7 @@ mod interworking;
 mod kernel;
 mod leave;
 mod line;
+mod manual;
 mod media_security;
 mod members;
 mod moves;

@@ -5,26 +5,20 @@ use std::path::{Path, PathBuf};
 
 use super::{read, report, walk};
 
-/// The folders whose pages a reader goes through, unlike those for looking something up.
-const READ_THROUGH: [&str; 3] = ["start", "guides", "operation"];
-const LOOKED_UP: [&str; 2] = ["reference", "internals"];
+const FOLDERS: [&str; 5] = ["how-to", "concepts", "operation", "reference", "internals"];
 
 pub(super) fn docs() -> PathBuf {
     sbc_tests::root().join("docs")
 }
 
-fn pages_in(folders: &[&str]) -> Vec<PathBuf> {
+/// All pages but the index and the stubs that forward released links.
+pub(super) fn pages() -> Vec<PathBuf> {
     let mut pages = Vec::new();
-    for folder in folders {
+    for folder in FOLDERS {
         walk(&docs().join(folder), "md", &mut pages);
     }
-    pages
-}
-
-/// All pages but the index.
-pub(super) fn pages() -> Vec<PathBuf> {
-    let mut pages = [pages_in(&READ_THROUGH), pages_in(&LOOKED_UP)].concat();
-    pages.extend(["architecture.md", "CHANGELOG.md"].map(|name| docs().join(name)));
+    pages.retain(|page| !read(page).starts_with("# Moved"));
+    pages.extend(["tutorial.md", "architecture.md", "CHANGELOG.md"].map(|name| docs().join(name)));
     pages.sort();
     pages
 }

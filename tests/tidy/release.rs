@@ -8,11 +8,9 @@ const PLACES: &[(&str, &str)] = &[
     ("helm/sbc/Chart.yaml", "\nappVersion: \""),
     ("deploy/compose/compose.yaml", "SBC_IMAGE:-sbc:"),
     ("README.md", "debian/sbc_"),
-    ("README.md", "/sbc:"),
+    ("docs/tutorial.md", "debian/sbc_"),
+    ("docs/reference/kubernetes.md", "/sbc:"),
 ];
-/// The sections for those who come from a commit of 0.1.0.
-const UNNUMBERED: &[&str] =
-    &["From bdf9ecc", "From 99b7e30", "From a382893", "From earlier commits"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
@@ -34,8 +32,7 @@ fn all_places_name_the_version_of_the_workspace() {
 fn the_sections_of_the_changelog_name_versions_and_this_one_is_the_first() {
     let text = read(&sbc_tests::root().join("docs/CHANGELOG.md"));
     let headings = text.lines().filter_map(|line| line.strip_prefix("## "));
-    let versions: Vec<&str> =
-        headings.filter(|name| *name != "Every update" && !UNNUMBERED.contains(name)).collect();
+    let versions: Vec<&str> = headings.filter(|name| *name != "Every update").collect();
     assert_eq!(versions.first(), Some(&VERSION));
     let numbers = versions.iter().map(|version| {
         let numbers: Result<Vec<u32>, _> = version.split('.').map(str::parse).collect();

@@ -1,0 +1,66 @@
+//! The tutorial and the how-tos work as they are written. `tests/manual/play.py` follows each page with a
+//! real node, and with baresip, Kamailio and other programs as its peers.
+
+use std::process::Command;
+
+use sbc_kit::command::{binary, is_installed, outcome};
+use sbc_tests::{can_make_namespaces, root, skip};
+
+const TOOLS: [&str; 5] = ["python3", "baresip", "kamailio", "dnsmasq", "socat"];
+
+fn follow(page: &str) {
+    if let Some(tool) = TOOLS.into_iter().find(|tool| !is_installed(tool)) {
+        return skip(page, &format!("no {tool} here"));
+    }
+    if !can_make_namespaces(page) {
+        return;
+    }
+    let node = binary("sbc-node");
+    let mut player = Command::new("python3");
+    player.arg("-B").arg(root().join("tests/manual/play.py"));
+    player.arg(node.parent().expect("a folder")).arg(root().join("docs").join(page));
+    let (status, logs, error) = outcome(&mut player);
+    assert!(status == 0, "{error}\n{logs}");
+}
+
+#[test]
+fn the_tutorial() {
+    follow("tutorial.md");
+}
+
+/// One test for each page, with the page's name.
+macro_rules! how_tos {
+    ($($name:ident)*) => {
+        const HOW_TOS: &[&str] = &[$(stringify!($name)),*];
+
+        $(#[test]
+        fn $name() {
+            follow(&format!("how-to/{}.md", stringify!($name).replace('_', "-")));
+        })*
+    };
+}
+
+how_tos! {
+LIST
+}
+
+#[test]
+fn every_how_to_has_a_test_and_the_usual_parts() {
+    let parts = ["## Prerequisites", "## Steps", "## Verify", "## If it fails", "## See also"];
+    for entry in root().join("docs/how-to").read_dir().expect("the folder") {
+        let path = entry.expect("an entry").path();
+        let name = path.file_stem().expect("a file").display().to_string();
+        assert!(HOW_TOS.contains(&name.replace('-', "_").as_str()), "{name} has no test");
+        let text = std::fs::read_to_string(&path).expect("a page");
+        let headings: Vec<&str> = text.lines().filter(|line| line.starts_with("## ")).collect();
+        assert_eq!(headings, parts, "{name}");
+    }
+}
+
+#[test]
+fn the_player_notices_a_page_that_differs_from_the_product() {
+    let mut tests = Command::new("python3");
+    tests.args(["-B", "-m", "unittest", "test_player"]).current_dir(root().join("tests/manual"));
+    let (status, _, report) = outcome(&mut tests);
+    assert!(status == 0, "{report}");
+}
