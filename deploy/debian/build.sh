@@ -31,8 +31,8 @@ put 0644 "$here/copyright" usr/share/doc/sbc/copyright
 for page in $(cd "$root/docs" && find . -name '*.md' -printf '%P\n'); do
     put 0644 "$root/docs/$page" "usr/share/doc/sbc/docs/$page"
 done
-# Earlier packages had all pages in one directory, so each keeps a link there.
-(cd "$tree/usr/share/doc/sbc/docs" && ln -sf -t . -- */*.md)
+# The schema and the comments of `init` name a reference page without its folder.
+(cd "$tree/usr/share/doc/sbc/docs" && ln -sf -t . -- reference/*.md)
 for file in $(cd "$root/deploy/examples" && find . -type f); do
     put 0644 "$root/deploy/examples/$file" "usr/share/doc/sbc/examples/$file"
 done

@@ -1,4 +1,4 @@
-# Values of the chart. docs/start/kubernetes.md says what to choose; values.schema.json holds types and ranges.
+# Values of the chart. docs/reference/kubernetes.md says what to choose; values.schema.json holds types and ranges.
 
 image:
   repository: sbc
@@ -20,7 +20,7 @@ ipFamily: IPv4
 replicas: 3
 
 # A small member that votes and stores the Raft log, but handles no calls: with it, `replicas: 2` survives the loss of any one pod
-# (docs/operation/witness.md). It has the nodes' image, account, priority class, log, cluster and metrics ports, and the
+# (docs/reference/membership.md#two-nodes-and-a-witness). It has the nodes' image, account, priority class, log, cluster and metrics ports, and the
 # timers of [cluster]. In network.mode hostNetwork it uses its machine's network too.
 #
 # - An upgrade does not restart it, because a node may be stopping at that time. Delete its pod when the nodes are ready.
@@ -47,7 +47,7 @@ witness:
   podAnnotations: {}
   podLabels: {}
 
-# Several clusters behind one address (docs/operation/fleet.md). The pods of this release become the edge proxy (front), and
+# Several clusters behind one address (docs/reference/fleet.md). The pods of this release become the edge proxy (front), and
 # each site cluster (cell) is another StatefulSet. All use the values of this file. A cell has no Services and no TLS, so a
 # trunk with TLS needs `through-front`. The front serves the console for all cells.
 # Choose this at the install: an upgrade cannot change `enabled`.
@@ -74,7 +74,7 @@ fleet:
 
 network:
   # pod:         pod addresses; calls move to another pod by re-INVITE.
-  # hostNetwork: the node's network; cluster.addresses adds virtual IPs on its segment. docs/start/kubernetes.md
+  # hostNetwork: the node's network; cluster.addresses adds virtual IPs on its segment. docs/reference/kubernetes.md
   #              says what this needs.
   # multus:      secondary interfaces by annotation, one for each interface with `network`.
   mode: pod
@@ -181,7 +181,7 @@ cluster:
   #   - {address: 192.0.2.10, device: eth0, group: 1, prefer: 0}
   # In a cloud, `advertise` is its public address, and `routeTables` lists the AWS route tables that route to it.
   addresses: []
-  # Tells a cloud which machine holds an address (docs/operation/cloud.md). Put other [cluster.cloud] settings in `config`.
+  # Tells a cloud which machine holds an address (docs/reference/cloud.md). Put other [cluster.cloud] settings in `config`.
   cloud:
     # aws, probe or http; empty for none.
     provider: ""
@@ -194,7 +194,7 @@ cluster:
   # The leader spreads the virtual IP groups over the pods, and returns each to the pod that it prefers.
   balance: false
   # The time for which a pod may be silent before the others take over; 1280ms if empty. On a LAN, 300ms keeps
-  # the silence below 400 ms (docs/operation/failover.md).
+  # the silence below 400 ms (docs/reference/failover.md).
   handover: ""
   # New calls without a majority. serve: accept them without replication; reject: answer 503.
   onQuorumLoss: serve
@@ -226,7 +226,7 @@ drain:
 kernelMedia:
   # Relays media in the kernel of the pod's network namespace. This needs NET_ADMIN, and for the fastest backend
   # BPF and PERFMON. With NET_RAW as well, media ports need no sockets. The chart adds the capabilities that virtual IPs
-  # and ports below 1024 need. docs/start/kubernetes.md says what the nodes and the namespace must allow.
+  # and ports below 1024 need. docs/reference/kubernetes.md says what the nodes and the namespace must allow.
   enabled: false
   capabilities: [NET_ADMIN, NET_RAW, BPF, PERFMON]
 
@@ -333,7 +333,7 @@ serviceAccount:
   automountToken: true
 rbac:
   # Lets a pod read its own StatefulSet and, where an interface advertises an address of the node, nodes. If this
-  # is false, bind a Role of your own to the account (docs/start/kubernetes.md).
+  # is false, bind a Role of your own to the account (docs/reference/kubernetes.md).
   create: true
 
 podDisruptionBudget: {enabled: true}

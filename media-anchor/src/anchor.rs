@@ -369,7 +369,7 @@ fn steer(config: &Config, threads: usize) -> Result<(Arc<Steering>, Vec<SteeredS
                 last,
                 count,
                 "media ports that the kernel may give to other programs have sockets of their own: \
-                 see docs/guides/media.md, Sockets"
+                 see docs/reference/media.md, Sockets"
             );
         }
     }

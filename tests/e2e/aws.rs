@@ -65,7 +65,7 @@ fn a_node_takes_its_addresses_with_the_rights_that_the_manual_names() {
         Proc::start(&ns, dir.path(), name, Path::new("env"), &all)
     };
     let _moto = start("moto", "moto_server", &["-H", "127.0.0.1", "-p", "5000"]);
-    let [script, manual] = ["tests/peers/aws_account.py", "docs/operation/cloud.md"]
+    let [script, manual] = ["tests/peers/aws_account.py", "docs/reference/cloud.md"]
         .map(|path| root().join(path).display().to_string());
     let mut account = start("account", "python", &[&script, &manual, "to-switch"]);
     let made: Value = wait_for("the account", LONG * 3, || {

@@ -39,7 +39,7 @@ const OLD_TRUNKS: &str = r#"{ name = "old-server", failover = { no-answer = "off
 
 /// The code block of the migration guide that has this text.
 fn of_guide(text: &str) -> &'static str {
-    let blocks = include_str!("../../docs/start/migration.md").split("```").skip(1).step_by(2);
+    let blocks = include_str!("../../docs/reference/migration.md").split("```").skip(1).step_by(2);
     let mut blocks = blocks.filter(|block| block.contains(text));
     blocks.next().and_then(|block| block.split_once('\n')).expect(text).1
 }

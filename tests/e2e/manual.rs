@@ -41,7 +41,31 @@ macro_rules! how_tos {
 }
 
 how_tos! {
-LIST
+    add_a_backup_carrier
+    add_a_customer
+    add_users
+    back_up_and_restore
+    block_destinations
+    change_and_roll_back
+    connect_a_carrier_by_ip_address
+    connect_a_remote_phone
+    connect_a_voice_bot
+    connect_asterisk_or_freepbx
+    connect_microsoft_teams
+    debug_a_failed_call
+    debug_one_way_audio
+    encrypt_calls
+    erase_personal_data
+    grow_to_three_nodes
+    monitor_with_prometheus
+    normalise_numbers
+    record_calls
+    register_with_a_carrier
+    route_dids
+    set_up_a_queue
+    set_up_a_virtual_ip
+    set_up_emergency_calls
+    upgrade_a_cluster
 }
 
 #[test]

@@ -35,7 +35,7 @@ containers=(podman runc containernetworking-plugins mmdebstrap iptables python3-
 docker=(docker.io docker-compose)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
-    curl python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
+    curl python3-yaml python3-websockets pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind
     qemu-system-x86 kmod)
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv

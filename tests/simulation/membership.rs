@@ -1,4 +1,4 @@
-//! The operator's changes of the members, made as `docs/operation/membership.md` says, and the check that no
+//! The operator's changes of the members, made as `docs/reference/membership.md` says, and the check that no
 //! other member takes itself for removed.
 
 use std::collections::{BTreeSet, VecDeque};

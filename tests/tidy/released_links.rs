@@ -1,19 +1,20 @@
 //! A link into the manual that a release has given out still leads to its text.
 //!
-//! Installed alerts and older nodes name paths such as `runbook.md` directly below `docs/`. A short
-//! page there forwards to the present one. Nothing in this tree may name such a page.
+//! Installed alerts and older nodes name paths such as `runbook.md` directly below `docs/`. A stub
+//! there forwards to the present page. Nothing in this tree may name a stub.
 
 use std::collections::BTreeSet;
 
 use super::{anchors, manual, read, report, walk};
 
-/// Each released link, with the file name of its present page and its anchor, which may be empty.
+/// Each released link, with the file name of its present page and the anchor there, which may be empty.
 fn released() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let lines = include_str!("released_links.txt").lines();
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
-        let (link, renamed) = line.split_once(' ').unwrap_or((line, ""));
-        let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
-        (path, if renamed.is_empty() { path.trim_start_matches("docs/") } else { renamed }, anchor)
+        let (link, present) = line.split_once(' ').unwrap_or((line, line));
+        let path = link.split_once('#').map_or(link, |(path, _)| path);
+        let (page, anchor) = present.split_once('#').unwrap_or((present, ""));
+        (path, page.rsplit_once('/').map_or(page, |(_, name)| name), anchor)
     })
 }
 
@@ -34,7 +35,9 @@ fn released_links_lead_to_their_text() {
         }
         let forwarder = read(&sbc_tests::root().join(path));
         let target = format!("{}#{anchor}", manual::relative(&present));
-        let link = format!("]({})", target.trim_end_matches('#'));
+        let link = format!("{name}#{anchor}");
+        let link = format!("{})", link.trim_end_matches('#'));
+        // `links_in_the_manual_work` checks the folders in the link.
         if !has_anchor(&forwarder, anchor) || !forwarder.contains(&link) {
             bad.push(format!("{path} does not forward to {target}"));
         }

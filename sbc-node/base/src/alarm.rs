@@ -83,7 +83,7 @@ kinds! {
     ///
     /// - `address group N in the cloud:` …, `the cloud refuses this node, so it drains:` …,
     ///   `this node could not take over in the cloud:` …: requests to the
-    ///   [cloud](cloud-rules.md#when-something-fails) fail or have no effect, or somebody else has
+    ///   [cloud](cloud.md#when-something-fails) fail or have no effect, or somebody else has
     ///   moved an address
     Cloud = "cloud", "SbcCloudFailing";
     /// Lookups and applications.
@@ -93,7 +93,7 @@ kinds! {
     /// - `bot TRUNK:` …: the last attempt to connect to the [bot](bots.md) has failed
     /// - `message centre NAME:` …: the node cannot bind to the [SMSC](sms.md#in-a-cluster) of this
     ///   trunk; messages wait
-    /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms-rules.md#storage),
+    /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms.md#storage),
     ///   and rejects SMS
     /// - `file of XCAP:` …: a node without a cluster cannot use [its file](xcap.md#storage), and
     ///   rejects requests
@@ -106,7 +106,7 @@ kinds! {
     /// A rate deck that could not be loaded.
     ///
     /// - `rates:` …: a new rate deck cannot be loaded, or a node's copy of a
-    ///   [version's deck](changes.md#rate-decks) has changed; the previous deck stays active
+    ///   [version's deck](versions.md#rate-decks) has changed; the previous deck stays active
     Rates = "rates", "SbcAlarm";
     /// A registration with a trunk.
     ///
@@ -155,7 +155,7 @@ kinds! {
     /// - `reload-refused:` …: the last reload failed, so the active configuration differs from the
     ///   file
     /// - `version-refused:` …, `no-version:` …, `version-unsaved:` …: the node cannot
-    ///   [run the active version](version-rules.md#when-something-fails), the cluster cannot create
+    ///   [run the active version](versions.md#when-something-fails), the cluster cannot create
     ///   its first version, or the node's copy on disk is outdated
     Configuration = "configuration", "SbcConfigurationRefused";
     /// Another node runs other trunks, routes or rules than this one.
@@ -199,7 +199,7 @@ kinds! {
     ///   directory is not writable
     /// - `recording-retention-failing:` …: recordings cannot be listed or deleted
     /// - `recording-upload-failing:` …: a recording cannot be moved to its
-    ///   [storage](recording-storage.md#s3-compatible-storage), and stays in the directory
+    ///   [storage](recording.md#s3-compatible-storage), and stays in the directory
     Recording = "recording", "SbcAlarm";
     /// The disk of the recordings will soon be full.
     ///

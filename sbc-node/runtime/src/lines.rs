@@ -166,7 +166,7 @@ impl Source for Lines {
         }
         for (result, count) in ["granted", "busy", "undecided"].into_iter().zip(&self.replies) {
             samples! { out;
-                /// Seizures and inbound calls that requested a [shared line](shared-lines.md)
+                /// Seizures and inbound calls that requested a [shared line](office.md#shared-lines)
                 /// appearance.
                 counter "sbc_appearance_claims" {result} = count;
             }

@@ -313,7 +313,7 @@ impl Source for Prepaid {
         }
         samples! { out;
             /// Prepaid calls or SMS that may have been
-            /// [charged wrongly](charging-rules.md#charges-in-doubt). Each is logged.
+            /// [charged wrongly](charging.md#charges-in-doubt). Each is logged.
             counter "sbc_credit_doubts" = &self.unsettled;
             /// Credit sessions of prepaid calls on this node.
             gauge "sbc_credit_sessions" = self.charger.lock().sessions();

@@ -34,7 +34,7 @@ type AnnounceText = BTreeMap<String, Spanned<String>>;
 /// `[[sound]]`
 ///
 /// A prompt, tone or music for `announce`, `ringback`, `hold-music` and applications; see
-/// [announcements.md](announcements.md).
+/// [audio.md#announcements-and-music-on-hold](audio.md#announcements-and-music-on-hold).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SoundText {

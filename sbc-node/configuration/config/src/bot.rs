@@ -89,11 +89,11 @@ pub(super) struct Bot {
     /// Number to which the caller is transferred if the connection to the bot is lost. Default: the
     /// call ends.
     on_loss: Option<Spanned<String>>,
-    /// The `[[sound]]` that a caller hears during a [warm transfer](bot-transfers.md#warm-transfers).
+    /// The `[[sound]]` that a caller hears during a [warm transfer](bots.md#warm-transfers).
     /// Default: a simple tune.
     music: Option<Spanned<String>>,
     /// Tells the bot whether a person or an
-    /// [answering machine](bot-transfers.md#answering-machines) answered its call. Default:
+    /// [answering machine](bots.md#answering-machines) answered its call. Default:
     /// `false`.
     #[serde(default)]
     detect_machines: bool,

@@ -16,7 +16,7 @@ use super::{acme, raw};
 /// `[control]`
 ///
 /// The HTTP API for call control ([applications.md](applications.md)), provisioning and
-/// configuration changes ([provisioning.md](provisioning.md)). Each purpose uses its own token; set
+/// configuration changes ([customers.md](customers.md)). Each purpose uses its own token; set
 /// at least one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -33,7 +33,7 @@ pub(super) struct Control {
     /// Token for applying, confirming and rolling back configuration versions.
     config_token: Option<Spanned<SecretText>>,
     /// Tokens by tenant domain: `{ "b.example" = "${file:b.token}" }`. Each gives access only to
-    /// [its own tenant](tenant-logins.md). Default: none.
+    /// [its own tenant](tenants.md#tenant-logins). Default: none.
     #[serde(default)]
     tenant_tokens: BTreeMap<Box<str>, Spanned<SecretText>>,
     /// `"ADDR:PORT"` of a gRPC listener that accepts only `tenant-tokens`. It uses the same

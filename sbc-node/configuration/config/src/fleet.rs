@@ -38,7 +38,7 @@ const ONE_CORE: &str = "an upstream registrar with through-front serves only one
 /// `[fleet]`
 ///
 /// Several site clusters (cells) behind one edge proxy (front); see
-/// [fleet-rules.md](fleet-rules.md). All their nodes need this same section, and an interface named
+/// [fleet.md](fleet.md). All their nodes need this same section, and an interface named
 /// `fleet`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

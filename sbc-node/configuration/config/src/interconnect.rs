@@ -155,7 +155,7 @@ pub(super) struct Diameter {
     destination_realm: Option<Spanned<String>>,
     /// Service-Context-Id. Default: `"32260@3gpp.org"`.
     service_context: Option<String>,
-    /// Time after which an answer counts as [slow](charging-rules.md#slow-and-lost-answers). Late
+    /// Time after which an answer counts as [slow](charging.md#slow-and-lost-answers). Late
     /// answers are accepted for ten times as long. Default: `"3s"`.
     timeout: Option<Spanned<Span>>,
     /// Connects with TLS, usually on port 5868. A peer's certificate must match its HOST. Default:
@@ -188,7 +188,7 @@ pub(super) struct Prepaid {
     /// Credit-Control-Failure-Handling overrides this. Default: `"terminate"`.
     #[serde(default)]
     on_failure: OnFailure,
-    /// Also charges for [SMS](charging-rules.md#texts) from `prepaid` trunks. Default: `true`.
+    /// Also charges for [SMS](charging.md#texts) from `prepaid` trunks. Default: `true`.
     texts: Option<bool>,
     /// Sent as Rating-Group for an SMS. Default: none.
     text_rating_group: Option<u32>,
@@ -222,7 +222,7 @@ pub(super) struct Smpp {
     /// which receives no SMS or receipts. Default: `"transceiver"`.
     #[serde(default)]
     bind: BindMode,
-    /// The SMSC's default [alphabet](sms-rules.md#alphabets): `"gsm"`, `"latin1"` or `"ascii"`.
+    /// The SMSC's default [alphabet](sms.md#alphabets): `"gsm"`, `"latin1"` or `"ascii"`.
     /// Default: `"gsm"`.
     #[serde(default)]
     alphabet: Alphabet,
@@ -230,7 +230,7 @@ pub(super) struct Smpp {
     window: Option<Spanned<usize>>,
     /// Short messages sent per second, 0.01 to 10000. The excess is queued. Default: no limit.
     rate: Option<Spanned<f64>>,
-    /// Timeout for the SMSC's [response](sms-rules.md#responses-of-the-centre), up to an hour.
+    /// Timeout for the SMSC's [response](sms.md#responses-of-the-smsc), up to an hour.
     /// Default: `"60s"`.
     response_timeout: Option<Spanned<Span>>,
     /// Time allowed for delivering an SMS, up to three days. The remaining time is sent as

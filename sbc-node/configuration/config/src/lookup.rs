@@ -28,7 +28,7 @@ use sbc_sql::DatabaseConfig;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SqlText {
-    /// The [address](databases.md#addresses): a `mysql://`, `mariadb://` or `postgresql://` URL, or
+    /// The [address](lookups.md#addresses): a `mysql://`, `mariadb://` or `postgresql://` URL, or
     /// a PostgreSQL connection string. `sslmode=require` enables TLS and verifies the server's
     /// certificate and name. Otherwise the connection is unencrypted.
     database: Spanned<SecretText>,

@@ -152,7 +152,7 @@ fn ignored_arp(mentioned: &Mentioned, tables: &Path) -> Option<Problem> {
     let at = mentioned.moved_by_arp.clone()?;
     let message = format!(
         "this machine runs in {}, which ignores ARP: after a takeover, packets still go to the former \
-         holder. Add [cluster.cloud], unless BGP moves the address (docs/operation/cloud.md)",
+         holder. Add [cluster.cloud], unless BGP moves the address (docs/reference/cloud.md)",
         dmi::cloud(tables)?
     );
     Some(Problem { message, ..at })

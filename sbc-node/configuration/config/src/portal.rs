@@ -29,7 +29,7 @@ use crate::{Document, raw};
 ///
 /// The API scope: limits what the `provision-token` may do with trunks of this template. Once any
 /// template defines a scope, the token can change only trunks of templates with a scope, and their
-/// groups and DIDs. See [provisioning.md](provisioning.md#bounds-of-a-portal).
+/// groups and DIDs. See [customers.md](customers.md#api-scopes).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RawBounds {

@@ -16,7 +16,7 @@ use super::value::Span;
 /// `[registrar.push]`
 ///
 /// Wakes sleeping phones with push notifications (RFC 8599). The SBC calls your server, which
-/// contacts the push service; see [push.md](push.md).
+/// contacts the push service; see [phones.md#push-notifications](phones.md#push-notifications).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Push {

@@ -84,7 +84,7 @@ pub(super) struct File {
 pub(super) struct Node {
     /// Name in logs, CDRs and the cluster. Default: the host name.
     pub(super) name: Option<String>,
-    /// In a [fleet](fleet-rules.md): the site cluster (`[[fleet.cell]]`) that the node belongs to.
+    /// In a [fleet](fleet.md): the site cluster (`[[fleet.cell]]`) that the node belongs to.
     /// Default: none.
     pub(super) cell: Option<Spanned<String>>,
     /// Signalling threads (shards), 1 to 64. Default: one per core.
@@ -99,7 +99,7 @@ pub(super) struct Node {
     /// Default: `"file"`.
     pub(super) configuration: Option<Spanned<Origin>>,
     /// With `configuration = "cluster"`: a reload or start applies
-    /// [edits to this file's shared sections](changes.md#editing-the-nodes-file) as a new version.
+    /// [edits to this file's shared sections](versions.md#editing-the-nodes-file) as a new version.
     /// Default: `false`.
     pub(super) apply_edits: bool,
     /// Without `[cluster]`: file with [the proxy's secret key](proxy.md#restarts-and-clusters), 64
@@ -152,7 +152,7 @@ pub(super) struct Interface {
     /// none.
     #[serde(default)]
     pub(super) aliases: Vec<Spanned<Advertise>>,
-    /// In proxy mode, writes [CDRs](proxy-rules.md#call-records) for calls that arrive on this
+    /// In proxy mode, writes [CDRs](proxy.md#call-records) for calls that arrive on this
     /// interface. Default: `false`.
     #[serde(default)]
     pub(super) proxy_cdrs: bool,
@@ -256,7 +256,7 @@ pub(super) struct Media {
     /// port ([media.md](media.md#sockets)). Default: `"auto"`.
     pub(super) sockets: MediaSockets,
     /// Lets the userspace relay
-    /// [bypass the network stack](media-rules.md#bypass-of-the-network-stack). `"auto"`: unless a
+    /// [bypass the network stack](kernel-relay.md#bypass-of-the-network-stack). `"auto"`: unless a
     /// firewall rule must see every packet; `"always"`: even then, so rules see only one packet per
     /// second; `"off"`: never. Default: `"auto"`.
     pub(super) bypass: BypassMode,
@@ -526,7 +526,7 @@ pub(super) struct Cluster {
     /// `HOST[:PORT]` at which the other nodes reach this one; needed when listening on all
     /// addresses. Default: `listen`.
     pub(super) advertise: Option<Spanned<PeerText>>,
-    /// Makes this node a [witness](witness.md), which votes but carries no calls. Cannot change
+    /// Makes this node a [witness](membership.md#two-nodes-and-a-witness), which votes but carries no calls. Cannot change
     /// after joining. Default: `false`.
     pub(super) witness: Option<Spanned<bool>>,
     /// Tells a new node how to find its cluster.

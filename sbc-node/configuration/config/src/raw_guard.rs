@@ -12,7 +12,7 @@ use super::value::{Net, Span, SpanOrOff, Transport_};
 ///
 /// Call admission limits per node. Excess calls are rejected with 503, plus `Retry-After: 1` for a
 /// rate limit. The limits of trunks, groups and `[[admission.limit]]` apply
-/// [cluster-wide](cluster-scope.md) instead.
+/// [cluster-wide](cluster.md) instead.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Admission {

@@ -53,10 +53,10 @@ pub(super) struct Trunk {
     /// Default: `false`.
     #[serde(default)]
     pub(super) outbound_only: bool,
-    /// In a [fleet](fleet-rules.md#the-cell-of-a-request): the site cluster that handles this
+    /// In a [fleet](fleet.md#the-cell-of-a-request): the site cluster that handles this
     /// trunk's calls, registrations and limits. Default: none.
     pub(super) cell: Option<Spanned<String>>,
-    /// In a [fleet](fleet-rules.md#outgoing-requests): sends calls, OPTIONS pings and registrations
+    /// In a [fleet](fleet.md#outgoing-requests): sends calls, OPTIONS pings and registrations
     /// through the edge proxy. Default: `false`.
     #[serde(default)]
     pub(super) through_front: bool,
@@ -75,7 +75,7 @@ pub(super) struct Trunk {
     /// interface's first.
     pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
     /// The enabled state. `sbcctl trunks enable` and `disable` override it,
-    /// [on all nodes and across restarts](cluster-scope.md#where-a-command-holds). Default: `true`.
+    /// [on all nodes and across restarts](cluster.md#where-a-command-holds). Default: `true`.
     #[serde(default = "yes")]
     pub(super) enabled: bool,
     /// `true`, or a table: sends OPTIONS pings to every peer. Default: `false`.
@@ -101,7 +101,7 @@ pub(super) struct Trunk {
     /// Host in From and identity headers of outbound requests. Default: the SBC's advertised host.
     pub(super) from_domain: Option<String>,
     /// Replaces the From user in outbound requests: fixed text, or `"{account}"` for the user name
-    /// from `register` or else `credentials` ([dialects.md](dialects.md)). Default: the caller's
+    /// from `register` or else `credentials` ([trunks.md#interop-settings](trunks.md#interop-settings)). Default: the caller's
     /// number.
     pub(super) from_user: Option<Spanned<String>>,
     /// Additional header that carries the caller's number: `"p-preferred-identity"`,
@@ -116,7 +116,7 @@ pub(super) struct Trunk {
     /// the SBC's side of the call. Default: taken from `register`, else none.
     pub(super) contact_user: Option<Spanned<String>>,
     /// Host name in the SBC's Contact. Microsoft Teams identifies the customer by it
-    /// ([dialects.md](dialects.md#several-customers-of-teams)). Default: the SBC's advertised host.
+    /// ([trunks.md#interop-settings](platforms.md#several-customers-of-teams)). Default: the SBC's advertised host.
     pub(super) contact_host: Option<Spanned<String>>,
     /// The trunk group in the SBC's Contact (RFC 4904). Default: none.
     pub(super) tgrp: Option<Spanned<String>>,
@@ -131,7 +131,7 @@ pub(super) struct Trunk {
     pub(super) transport_param: bool,
     /// `false` sends this trunk no re-INVITE or UPDATE, and disables its session timer. The SBC
     /// handles hold and transfers locally
-    /// ([dialects.md](dialects.md#peers-that-take-no-re-invite)). Default: `true`.
+    /// ([trunks.md#interop-settings](trunks.md#peers-that-take-no-re-invite)). Default: `true`.
     pub(super) reinvite: Option<Spanned<bool>>,
     /// Puts the trunk in the trust domain (RFC 3325). Only trusted trunks send and receive
     /// P-Asserted-Identity, Diversion and History-Info through the SBC ([headers.md](headers.md)).
@@ -210,11 +210,11 @@ pub(super) struct Trunk {
     /// 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
     pub(super) rtp_keepalive: Option<Spanned<Span>>,
     /// Generates RTCP for this trunk whenever the other leg sends none. With `false`, only during
-    /// hold, transcoding and playback ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
+    /// hold, transcoding and playback ([audio.md](audio.md#rtcp)). Default: `false`.
     #[serde(default)]
     pub(super) rtcp_reports: bool,
     /// Always includes `b=AS`, `b=RS` and `b=RR` for audio in SDP to this trunk
-    /// ([media-rules.md](media-rules.md#bandwidth-in-sdp)). Default: `false`.
+    /// ([media.md](media.md#bandwidth-in-sdp)). Default: `false`.
     #[serde(default)]
     pub(super) sdp_bandwidth: bool,
     /// Emits an event if the mean MOS of audio from this trunk stays below this for a minute
@@ -225,7 +225,7 @@ pub(super) struct Trunk {
     /// Default: `false`.
     #[serde(default)]
     pub(super) early_offer: bool,
-    /// Callers from this trunk see [one early dialog](media-rules.md#one-early-dialog) and one SDP
+    /// Callers from this trunk see [one early dialog](media.md#one-early-dialog) and one SDP
     /// answer, however many targets ring. Default: only on WebSocket, with
     /// `media-security = "dtls"`, and with `reinvite = false`.
     pub(super) one_early_dialog: Option<bool>,
@@ -412,7 +412,7 @@ impl Default for Probe {
 /// The trunk's rate deck: `file`, or `sql` with `database`. Each line of a file is
 /// `prefix,price[,from[,until]]`: the price per minute (up to six decimals, or `blocked`), and the
 /// first and last valid day in UTC. [Rate decks](#rate-decks) lists the accepted formats. Unless
-/// the deck is [versioned by the cluster](changes.md#rate-decks), the node rereads it 5 seconds
+/// the deck is [versioned by the cluster](versions.md#rate-decks), the node rereads it 5 seconds
 /// after its last change.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -462,7 +462,7 @@ pub(super) struct Codecs {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Translate {
     /// Any of `"ruri"`, `"from"`, `"to"`, `"pai"`, `"diversion"` and `"refer-to"`
-    /// ([dialects.md](dialects.md#numbers-in-headers)). Default: all but `"refer-to"`.
+    /// ([trunks.md#interop-settings](routing.md#numbers-in-headers)). Default: all but `"refer-to"`.
     #[serde(default)]
     pub(super) fields: Vec<Field>,
     /// Regular expression on the user part, or on a whole URN: `"^urn:service:sos.*"` with
@@ -591,7 +591,7 @@ pub(super) struct Failover {
     /// PDD limit: an INVITE with no response except 100 for this long is cancelled and counts as
     /// 408; or `"off"`. Default: `"20s"`, but only if another target is left, and not for phones.
     pub(super) no_progress: Option<SpanOrOff>,
-    /// Allows failover even after the call [has rung](trunk-rules.md#failover-by-progress) on this
+    /// Allows failover even after the call [has rung](trunks.md#failover-by-progress) on this
     /// trunk. Default: only if `codes` includes 480, 486, 600 or 603.
     pub(super) after_ringing: Option<bool>,
 }
@@ -623,7 +623,7 @@ pub(super) struct Group {
     /// one trunk; `"least-calls"`: least busy first, relative to weight; `"quality"`: random,
     /// weighted by `weights`, answer ratio and PDD; `"price"`: cheapest first, skipping trunks
     /// without a rate. `"call-id"`, `"user"`, `"domain"`: like `"caller"`, but
-    /// [hash that field](trunk-rules.md#hashing-orders). Default: as listed, or by `weights`.
+    /// [hash that field](trunks.md#hashing-orders). Default: as listed, or by `weights`.
     pub(super) order: Option<Strategy>,
     /// One weight per trunk, for weighted random order. Weight 0 comes last.
     pub(super) weights: Option<Spanned<Vec<u32>>>,
@@ -644,7 +644,7 @@ pub(super) struct Group {
 /// Each line of a prefix file is `prefix,target[,strip[,prepend]]`; the target is a group, a trunk
 /// or `reject` (403). A prefix is 1 to 24 characters of `0-9 + * # a-f`, or `any`. See
 /// [Lists and tables](#lists-and-tables) for the accepted formats, and
-/// [Prefix files](policy.md#prefix-files) for multiple targets and conditions.
+/// [Prefix files](routing.md#prefix-files) for multiple targets and conditions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Route {

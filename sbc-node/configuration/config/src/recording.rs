@@ -56,7 +56,7 @@ pub(super) struct Recording {
 /// `[recording.s3]`
 ///
 /// Moves each finished file to a bucket of
-/// [S3-compatible storage](recording-storage.md#s3-compatible-storage).
+/// [S3-compatible storage](recording.md#s3-compatible-storage).
 /// A file stays in `directory` until the server has confirmed it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

@@ -159,7 +159,7 @@ struct CodesText {
 /// `[[registrar.upstream]]`
 ///
 /// Relays registrations to an upstream registrar, such as a PBX (registration cache,
-/// mid-registrar); see [phones-pbx.md](phones-pbx.md). The SBC does not challenge these phones.
+/// mid-registrar); see [phones.md#phones-in-front-of-a-pbx](phones.md#phones-in-front-of-a-pbx). The SBC does not challenge these phones.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct UpstreamText {
@@ -179,7 +179,7 @@ struct UpstreamText {
     /// or answers 403 for an unknown user. Default: `false`.
     #[serde(default)]
     challenges_all: bool,
-    /// The registrar is an [IMS core](ims.md), and the SBC acts as its P-CSCF for SIP digest.
+    /// The registrar is an [IMS core](mobile.md#in-front-of-an-ims-core), and the SBC acts as its P-CSCF for SIP digest.
     /// Default: `false`.
     #[serde(default)]
     ims: bool,

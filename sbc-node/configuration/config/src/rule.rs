@@ -20,7 +20,7 @@ use super::{captures, raw};
 /// `[[rule]]`
 ///
 /// Manipulates a trunk's SIP messages. Rules run in file order, each on the previous rule's result.
-/// [policy.md](policy.md) has examples.
+/// [routing.md](routing.md) has examples.
 ///
 /// A rule replaces, removes, sets and adds, in that order; `{FIELD}` is the value before removal.
 /// It cannot change headers that the SBC manages ([headers.md](headers.md)).

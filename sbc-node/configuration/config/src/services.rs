@@ -67,7 +67,7 @@ pub(super) struct Lookup {
     /// Maximum connections to `database`, or to each LDAP or memcached `server`; 1 to 256. Default:
     /// `16`.
     connections: Option<Spanned<usize>>,
-    /// A filter for [LDAP or Active Directory](directory.md), such as `"(telephoneNumber={1})"`. Needs
+    /// A filter for [LDAP or Active Directory](lookups.md#ldap-and-active-directory), such as `"(telephoneNumber={1})"`. Needs
     /// `server` and `base`.
     ldap: Option<Spanned<String>>,
     /// The DN at which the search of `ldap` begins, such as `"dc=example,dc=com"`. It may contain arguments.

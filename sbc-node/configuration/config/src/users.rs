@@ -40,7 +40,7 @@ pub(super) struct UserText {
     aliases: Vec<Spanned<String>>,
     /// The number that carriers and PBXs see when the user calls. Default: the name in From.
     caller_id: Option<Spanned<String>>,
-    /// Number of [shared line](shared-lines.md) appearances, up to 24. Needs `[presence]`. Default:
+    /// Number of [shared line](office.md#shared-lines) appearances, up to 24. Needs `[presence]`. Default:
     /// `0`.
     appearances: Option<Spanned<u8>>,
     /// Forwards all calls to this number or user. `sbcctl users set` and feature codes can change

@@ -13,7 +13,7 @@ const WITHOUT_MAJORITY: [&str; 4] = [
     "This node has no majority, so it does not know the present states and holders.",
     "`sbcctl status` shows an alarm if the cause is its disk, the MTU, or a log that has diverged.",
     "Otherwise start the missing members or repair the network, and compare this status on the others.",
-    "If most members are lost for good, see `sbcctl cluster recover` in docs/operation/membership.md.",
+    "If most members are lost for good, see `sbcctl cluster recover` in docs/reference/membership.md.",
 ];
 /// A member that stopped first has not seen the others give up their votes.
 const ONLY_VOTER: &str = "If two members were stopped in order, the third has become the only voter, whatever the roles above say: start it.";

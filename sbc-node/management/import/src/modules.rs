@@ -19,31 +19,31 @@ const COUNTERPARTS: &[Counterpart] = &[
     Counterpart {
         modules: &["cplc", "cpl-c", "cpl_c", "cpl"],
         tables: &["cpl"],
-        advice: "the SBC runs no CPL: use the users' forwarding (guides/office.md), routes with hours, \
-                 blocked callers, or the Lua script (guides/script.md)",
+        advice: "the SBC runs no CPL: use the users' forwarding (reference/office.md), routes with hours, \
+                 blocked callers, or the Lua script (reference/script.md)",
     },
     Counterpart {
         modules: &["osp"],
         tables: &[],
         advice: "the SBC speaks no OSP: ask the routing server by SIP and follow its 302 \
-                 (guides/trunks.md), or by HTTP (guides/lookups.md); CDRs replace usage reports",
+                 (reference/trunks.md), or by HTTP (reference/lookups.md); CDRs replace usage reports",
     },
     Counterpart {
         modules: &["presence_dfks"],
         tables: &[],
-        advice: "with [presence], the SBC serves DND and forwarding keys (reference/phone-events.md)",
+        advice: "with [presence], the SBC serves DND and forwarding keys (reference/office.md)",
     },
     Counterpart {
         modules: &["presence_reginfo", "pua_reginfo"],
         tables: &[],
         advice: "with [presence], the SBC notifies of its own registrations; it does not subscribe to \
-                 others (reference/phone-events.md)",
+                 others (reference/office.md)",
     },
     Counterpart {
         modules: &["sca", "b2b_sca", "presence_callinfo"],
         tables: &["sca_subscriptions", "b2b_sca"],
         advice: "give the user of a shared line appearances; its phones subscribe again \
-                 (reference/shared-lines.md)",
+                 (reference/office.md#shared-lines)",
     },
     Counterpart {
         modules: &["xcap*"],
@@ -54,7 +54,7 @@ const COUNTERPARTS: &[Counterpart] = &[
     Counterpart {
         modules: &["rls"],
         tables: &["rls_presentity", "rls_watchers"],
-        advice: "write the lists as [[presence.list]]; phones subscribe again (guides/office.md)",
+        advice: "write the lists as [[presence.list]]; phones subscribe again (reference/office.md)",
     },
     Counterpart {
         modules: &["xmpp", "pua_xmpp", "jabber"],
@@ -65,23 +65,23 @@ const COUNTERPARTS: &[Counterpart] = &[
         modules: &["ims_registrar_pcscf", "ims_usrloc_pcscf"],
         tables: &[],
         advice: "with ims = true in [[registrar.upstream]], the SBC is the P-CSCF for SIP digest \
-                 (reference/ims.md)",
+                 (reference/mobile.md#in-front-of-an-ims-core)",
     },
     Counterpart {
         modules: &["ims_charging"],
         tables: &["ro_session"],
-        advice: "[prepaid] asks for credit by Diameter Ro (guides/charging.md)",
+        advice: "[prepaid] asks for credit by Diameter Ro (reference/charging.md)",
     },
     Counterpart {
         modules: &["ims_ipsec_pcscf", "ims_qos*"],
         tables: &[],
         advice: "the SBC has neither IPsec nor Rx, so phones that need them keep this P-CSCF \
-                 (reference/ims.md)",
+                 (reference/mobile.md#in-front-of-an-ims-core)",
     },
     Counterpart {
         modules: &["ims_*"],
         tables: &["impu", "impu_contact", "impu_subscriber", "nds_trusted_domains", "s_cscf"],
-        advice: "the I-CSCF and the S-CSCF stay, with the SBC in front of them (reference/ims.md)",
+        advice: "the I-CSCF and the S-CSCF stay, with the SBC in front of them (reference/mobile.md#in-front-of-an-ims-core)",
     },
 ];
 

@@ -137,7 +137,7 @@ macro_rules! cdr_fields {
                 [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
                 /// `true` if the caller has asked for privacy (RFC 3323). Absent for other calls.
                 [routing] withheld: bool = IfAny(cdr.billing.is_withheld.then_some(true)),
-                /// `true` if the call reached a user outside the [tenant](../guides/tenants.md) of
+                /// `true` if the call reached a user outside the [tenant](tenants.md) of
                 /// `called_user`. Otherwise absent.
                 [routing] left_tenant: bool = IfAny(cdr.billing.has_left_tenant.then_some(true)),
                 /// `icid-value` of the call's [P-Charging-Vector](headers.md#p-charging-vector). Absent for a call
@@ -152,7 +152,7 @@ macro_rules! cdr_fields {
                     = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.transit_ioi.as_deref())),
                 /// The name of the node that answered the call. Absent unless the call was taken over.
                 [routing] first_node: Option<String> = IfAny(cdr.billing.first_node.as_deref()),
-                /// Present only in the [record of an SMS](sms-rules.md#records).
+                /// Present only in the [record of an SMS](sms.md#records).
                 [texts] sms: Option<Sms> = IfAny(cdr.billing.sms.as_ref()),
                 /// The trunks of the route that were not tried because they were disabled, full or down; 16 at
                 /// most. Absent if there were none, with the refusal `no-trunk`, and after a takeover.
@@ -389,7 +389,7 @@ macro_rules! cdr_fields {
                 failure: Option<String> = part.failure.map(|failure| failure.words()),
                 /// The status with which a recorder rejected the session.
                 status: Option<u16> = part.status,
-                /// The object that the file is [moved](recording-storage.md#s3-compatible-storage) to, as
+                /// The object that the file is [moved](recording.md#s3-compatible-storage) to, as
                 /// `s3://BUCKET/KEY`; `null` for a recorder, and without `[recording.s3]`.
                 object: Option<String>
                     = objects.zip(part.target.file().and_then(known)).map(|(at, file)| format!("{at}{file}")),

@@ -92,7 +92,7 @@ words! {
         Callback = "callback" => "the caller asked to be called back",
         /// A [prepaid call](charging.md#prepaid-calls-ro) got no credit, or has used it up.
         NoCredit = "no-credit" => "the prepaid call had no credit",
-        /// The [proxy](proxy-rules.md#call-records) has not seen the end of the call. It may have lasted longer.
+        /// The [proxy](proxy.md#call-records) has not seen the end of the call. It may have lasted longer.
         NoBye = "no-bye" => "the proxy has seen no BYE, so the call may have lasted longer",
         /// An error in the SBC itself: the log names its place.
         InternalError = "internal-error" => "an error in the SBC itself ended the call",

@@ -110,7 +110,7 @@ fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
         for state in AgentState::ALL {
             let agents = states.iter().filter(|own| **own == state).count();
             samples! { out;
-                /// The agents of a queue in the whole cluster, by their [state](queue-agents.md#states).
+                /// The agents of a queue in the whole cluster, by their [state](queues.md#states).
                 gauge "sbc_queue_agents" {queue, state: state.as_str()} = agents;
             }
         }

@@ -114,7 +114,7 @@ IMPORTS
 sbcMIB MODULE-IDENTITY
     LAST-UPDATED \"{updated}\"
     ORGANIZATION \"The sbc authors\"
-    CONTACT-INFO \"See docs/operation/snmp.md in the manual of sbc.\"
+    CONTACT-INFO \"See docs/reference/snmp.md in the manual of sbc.\"
 {about}{revisions}    {root}
 
 SbcText ::= TEXTUAL-CONVENTION

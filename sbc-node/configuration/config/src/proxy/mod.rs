@@ -27,7 +27,7 @@ use super::value::Span;
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct RawOptions {
     /// Forwards without transaction state, so failover depends on OPTIONS pings. A target group
-    /// needs a [hashing order](trunk-rules.md#hashing-orders). Default: `false`.
+    /// needs a [hashing order](trunks.md#hashing-orders). Default: `false`.
     stateless: bool,
     /// Adds Record-Route. With `false`, in-dialog requests bypass the proxy. Default: `true`.
     record_route: Option<bool>,
@@ -35,14 +35,14 @@ pub(super) struct RawOptions {
     parallel: bool,
     /// Adds Path to REGISTER, so that the registrar can reach phones behind NAT. Default: `false`.
     path: bool,
-    /// The Contacts of a REGISTER are [replaced](proxy-rules.md#registrars-without-path) by URIs of the proxy, for a
+    /// The Contacts of a REGISTER are [replaced](proxy.md#registrars-without-path) by URIs of the proxy, for a
     /// registrar that does not support Path. Default: `false`.
     rewrite_contact: bool,
-    /// Interval of [OPTIONS pings](proxy-rules.md#nat-pings) to phones registered over UDP, `"5s"`
+    /// Interval of [OPTIONS pings](proxy.md#nat-pings) to phones registered over UDP, `"5s"`
     /// to `"1h"`. Default: none.
     nat_ping: Option<Spanned<Span>>,
     /// Instead of a target: forwards the request through this proxy interface to the host in its
-    /// [Request-URI](proxy-rules.md#relay-by-request-uri). Default: none.
+    /// [Request-URI](proxy.md#relay-by-request-uri). Default: none.
     relay: Option<Spanned<String>>,
 }
 

@@ -127,7 +127,7 @@ pub(crate) struct QueueText {
     /// Caller name prefix on the agents' phones: `"Sales"` shows `Sales: Alice`. Default: none.
     pub(super) label: Option<Spanned<String>>,
     /// Prompt (a `[[sound]]`) that asks an agent at an external number
-    /// [to confirm the call](queue-visits.md#accepting-by-a-key), so that voicemail cannot take it.
+    /// [to confirm the call](queues.md#accepting-by-a-key), so that voicemail cannot take it.
     /// Default: no confirmation.
     pub(super) accept_sound: Option<Spanned<String>>,
     /// The DTMF digit that confirms: `"0"` to `"9"`, `"*"` or `"#"`. Default: `"1"`.
@@ -148,7 +148,7 @@ pub(super) struct LeaveText {
 
 /// `[queue.callback]`
 ///
-/// See [queue-rules.md](queue-rules.md#callbacks).
+/// See [queues.md#queues](queues.md#callbacks).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct CallbackText {
@@ -181,7 +181,7 @@ pub(super) struct OpenText {
 
 /// `[[queue.tiers]]`
 ///
-/// See [Tiers](queue-agents.md#tiers).
+/// See [Tiers](queues.md#tiers).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct TierText {

@@ -86,7 +86,7 @@ impl Run {
         self.in_contact.extend(contact.map(|port| SocketAddr::new(source, port)));
     }
 
-    /// The promise of "Destinations" in `proxy-rules.md`.
+    /// The promise of "Destinations" in `proxy.md`.
     fn may_go_to(&self, to: SocketAddr, is_request: bool) -> bool {
         let [phone, servers @ ..] = PARTIES.map(SocketAddr::from);
         if to == phone || servers.contains(&to) {

@@ -2,7 +2,7 @@
 //!
 //! It replicates nothing: all that a later message needs travels in signed tokens, so any node with the key
 //! continues any dialog. Only moved parties, open CDRs and NAT pings are known to this node alone.
-//! `docs/reference/proxy-rules.md` has its rules.
+//! `docs/reference/proxy.md` has its rules.
 //!
 //! ```text
 //! proxy.message(view, flow, message, None)  // or another input

@@ -102,7 +102,7 @@ impl fmt::Display for Method {
 /// - 422 with Min-SE: a Session-Expires below `min-se`
 /// - 423 with Min-Expires: a registration, subscription or publication for less than `min-expires`
 /// - 428: no STIR/SHAKEN signature, with `missing = "refuse"`
-/// - 430: the [proxy](proxy-rules.md#path) has lost the connection of a phone (RFC 5626)
+/// - 430: the [proxy](proxy.md#path) has lost the connection of a phone (RFC 5626)
 /// - 436, 437, 438: with `invalid = "refuse"`, a STIR/SHAKEN signature whose certificate cannot be
 ///   fetched (436) or is not trusted (437), or which is invalid (438)
 /// - 439: a phone requests SIP Outbound (RFC 5626), but a proxy in between does not support it
@@ -111,7 +111,7 @@ impl fmt::Display for Method {
 ///   target has TLS ([tls.md](tls.md#sips))
 /// - 480: a user without a registered contact; a redirection without a usable contact; a forwarding
 ///   loop; a MESSAGE for an offline user that cannot be stored; a call that the SBC ended before it
-///   was answered; an appearance of a [shared line](shared-lines.md) that cannot be seized
+///   was answered; an appearance of a [shared line](office.md#shared-lines) that cannot be seized
 /// - 481: an in-dialog request, a CANCEL or a Replaces that matches nothing on any node; INFO
 ///   outside a call; NOTIFY without a subscription, unless its trunk has `unsolicited-notify`
 /// - 482: the same request arrived by several paths (merged request); a request has come back to
@@ -140,7 +140,7 @@ impl fmt::Display for Method {
 /// - 503 without Retry-After: `Insufficient Bandwidth` beyond `max-kbps`; the charging system of a
 ///   prepaid call does not answer; the target trunk, group or prefix is at its limit; the caller's
 ///   trunk is disabled; a ringing call
-///   [cannot move with its virtual IP](failover-rules.md#ringing-calls-in-a-planned-move); the name
+///   [cannot move with its virtual IP](failover.md#ringing-calls-in-a-planned-move); the name
 ///   of the target does not resolve; a [required recording](recording.md#required-recordings)
 ///   cannot begin. Without Retry-After, the status concerns this call only (RFC 3261 §21.5.4)
 /// - 504: no final response to a request other than INVITE, or no PRACK
