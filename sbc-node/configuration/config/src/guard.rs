@@ -47,6 +47,7 @@ pub(super) fn convert(
     let directory = Directory::new(routing);
     by_country(cx, file, interfaces, &directory, &mut lists);
     access(cx, raw, interfaces, &directory, &mut lists);
+    check_rules_for_phones(cx, file, &directory);
     GuardConfig {
         pike_mode: raw.mode,
         pike: pike(cx, raw),
@@ -200,6 +201,31 @@ fn access(
                 }
             }
             _ => cx.problem(spanned.span(), "an access rule is for one of interface, realm, trunk"),
+        }
+    }
+}
+
+/// A phone belongs to the registrar's trunk only once it is authenticated, which is after the access lists
+/// have decided. So the lists of that trunk would silently restrict nobody.
+fn check_rules_for_phones(cx: &mut Context<'_>, file: &raw::File, directory: &Directory<'_>) {
+    let Some(registrar) = &file.registrar else { return };
+    for trunk in file.trunk.iter().map(Spanned::get_ref) {
+        let has_addresses = directory
+            .trunk(trunk.name.get_ref())
+            .is_some_and(|known| !known.sources.is_empty() || !known.peers.is_empty());
+        if has_addresses || !registrar.get_ref().trunk.contains(&trunk.name) {
+            continue;
+        }
+        let rules = file.guard.access.iter().filter_map(|rule| rule.get_ref().trunk.as_ref());
+        let rules = rules.filter(|name| **name == trunk.name);
+        let countries = trunk.allow_countries.iter().chain(&trunk.deny_countries).take(1);
+        for setting in rules.chain(countries) {
+            let name = trunk.name.get_ref();
+            let message = format!(
+                "a restriction on trunk \"{name}\" does not apply to the phones that register there: \
+                 set it for their interface instead"
+            );
+            cx.mistake(setting.span(), message);
         }
     }
 }
@@ -589,6 +615,24 @@ pub(super) fn overload(cx: &mut Context<'_>, raw: &raw::Overload) -> OverloadCon
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_access_rule_for_the_trunk_of_the_phones_is_a_mistake() {
+        let mistakes = |subject: &str| {
+            let text = format!(
+                "[[interface]]\nname = 'outside'\nlisten = 'udp://10.0.0.1'\n\
+                 [[trunk]]\nname = 'phones'\ninterface = 'outside'\n\
+                 [registrar]\ntrunk = 'phones'\ndomains = 'a.example'\n\
+                 [[user]]\nname = '101'\npassword = 'a-long-password'\n\
+                 [[guard.access]]\n{subject}\ntransports = 'udp'\naccess = 'reject'\n"
+            );
+            let config = crate::check(&text, Path::new(".")).unwrap();
+            config.mistakes.iter().map(|mistake| mistake.message.clone()).collect::<Vec<_>>()
+        };
+        let found = mistakes("trunk = 'phones'");
+        assert!(matches!(&found[..], [one] if one.contains("their interface")), "{found:?}");
+        assert_eq!(mistakes("interface = 'outside'"), Vec::<String>::new());
+    }
 
     #[test]
     fn a_zone_in_the_wrong_case_gets_its_spelling() {

@@ -204,6 +204,11 @@ mod tests {
             ),
             (failed(json!({ "cause": "password" })), "credentials", "trunk alpha"),
             (failed(json!({ "cause": "codec" })), "codec", "no codec in common"),
+            (
+                failed(json!({ "cause": "codec", "failure": "SRTP With SDES Required" })),
+                "encryption",
+                "`media-security`",
+            ),
             (failed(json!({ "cause": "offline" })), "offline", "not registered"),
             (
                 failed(json!({ "cause": "offline", "status": 404 })),

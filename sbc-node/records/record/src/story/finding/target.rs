@@ -88,6 +88,12 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             "Give the trunk `transport = \"tls\"`, or let the caller dial `sip:` instead of `sips:`."
                 .to_owned(),
         ),
+        AttemptCause::Codec if is_about_encryption(why) => (
+            "encryption",
+            format!("The caller's media encryption does not match the settings: {why}."),
+            "Set the same media encryption (SRTP) on the caller's phone or PBX as in `media-security` of its trunk."
+                .to_owned(),
+        ),
         AttemptCause::Codec => (
             "codec",
             format!("The caller and {target} have no codec in common: {why}."),
@@ -257,4 +263,9 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         ),
     };
     Finding::new(kind, with_skipped_trunks(record, what), advice)
+}
+
+/// A CDR has one cause for every offer that gets 488. Only the reason phrase tells encryption from codecs.
+fn is_about_encryption(failure: &str) -> bool {
+    ["SRTP", "DTLS", "Encrypt", "Fingerprint"].iter().any(|word| failure.contains(word))
 }
