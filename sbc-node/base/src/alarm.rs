@@ -57,8 +57,8 @@ kinds! {
     Billing = "billing", "SbcAlarm";
     /// No majority confirms the node.
     ///
-    /// - `no quorum` …: this node has no contact with a majority; after a start, it is logged only
-    ///   if it lasts 45 s
+    /// - `no quorum` …: this node has no contact with a majority; after a start, it appears in the
+    ///   log and in `sbcctl alarms` only if it lasts 45 s
     /// - `log diverged:` …: the other members have continued from
     ///   [an earlier state](membership.md#clones-and-snapshots-of-machines)
     /// - `no commits:` …: the node reaches the leader, but the Raft log has
@@ -148,12 +148,12 @@ kinds! {
     /// - `node NAME: heartbeats pass` …: its link to this node
     ///   [loses large packets](failover.md#large-packets-are-lost)
     /// - `node NAME: has started again after a crash`: listed only as a past alarm, so no alert
-    ///   fires
+    ///   fires; its start time is up to 10 s before the crash
     Node = "node", "SbcNodeDown";
     /// The node has refused a new configuration, and runs an earlier one.
     ///
     /// - `reload-refused:` …: the last reload failed, so the active configuration differs from the
-    ///   file
+    ///   file; clears when a reload succeeds or the node restarts
     /// - `version-refused:` …, `no-version:` …, `version-unsaved:` …: the node cannot
     ///   [run the active version](versions.md#when-something-fails), the cluster cannot create
     ///   its first version, or the node's copy on disk is outdated
@@ -221,8 +221,8 @@ kinds! {
     Task = "task", "SbcAlarm";
     /// The machine's wall clock differs from those of most nodes.
     ///
-    /// - `the clock is` …: the machine's [clock](cluster.md#clocks) differs from the other nodes by
-    ///   more than 1 s
+    /// - `the clock is` …: the machine's [clock](cluster.md#clocks) differs from the clocks of most
+    ///   nodes by more than 1 s
     /// - `certificate of the cluster:` … `compare the clocks` …: the node has no majority, and it
     ///   or a peer refuses a [certificate](membership.md#certificates) as expired or not yet valid
     Clock = "clock", "SbcAlarm";

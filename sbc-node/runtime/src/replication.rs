@@ -754,8 +754,9 @@ impl Source for Replication {
             gauge "sbc_cluster_link_lost" = taken.is_link_lost;
             /// Failures to claim, refresh or release a virtual IP; alert above 0.
             counter "sbc_cluster_address_errors" = taken.address_errors;
-            /// Virtual IPs claimed or refreshed on a late lease renewal. A node that hangs then
-            /// could keep the address beyond `handover`. If this keeps rising, raise `handover`.
+            /// Virtual IPs claimed or refreshed while the last lease renewal was already old. If
+            /// the node hangs at that moment, it could keep the address beyond `handover`. If this
+            /// keeps rising, raise `handover`.
             counter "sbc_cluster_address_late" = taken.address_late;
         }
     }

@@ -22,8 +22,8 @@ pub(super) struct RawAlarms {
     bad_percent: Option<Spanned<u32>>,
     /// Consecutive calls that reach nobody before an alarm is raised; 40 at most. Default: `30`.
     fruitless_calls: Option<Spanned<u32>>,
-    /// Raises an alarm when the ASR falls below this percentage of its usual value; 10 to 90.
-    /// Default: `50`.
+    /// Raises an alarm when the ASR falls below this percentage of its usual value; 10 to 90. The
+    /// alarm clears halfway between this percentage and 100. Default: `50`.
     asr_percent: Option<Spanned<u32>>,
     /// Time that a threshold must stay exceeded before the alarm is raised. Default: `"10s"`.
     after: Option<Span>,

@@ -53,7 +53,7 @@ pub(super) struct Bot {
     /// Default: `"twilio"`.
     #[serde(default)]
     protocol: BotProtocol,
-    /// Sample rate for `"vonage"`: 8000, 16000 or 24000. Default: `16000`.
+    /// Sample rate in Hz for `"vonage"`: 8000, 16000 or 24000. Default: `16000`.
     sample_rate: Option<Spanned<u32>>,
     /// The audio that a listening bot receives: `"inbound"` (caller) or `"outbound"` (callee).
     /// Default: `"both"`.
@@ -86,8 +86,8 @@ pub(super) struct Bot {
     /// [Reconnects](bot-protocol.md#reconnection) after a lost connection. The bot must support
     /// `resumed`. Default: `true` with `on-loss`, otherwise `false`.
     reconnect: Option<bool>,
-    /// Number to which the caller is transferred if the connection to the bot is lost. Default: the
-    /// call ends.
+    /// Number to which the caller is transferred if the connection to the bot is lost. The transfer
+    /// uses the routes of the bot's trunk. Default: the call ends.
     on_loss: Option<Spanned<String>>,
     /// The `[[sound]]` that a caller hears during a [warm transfer](bots.md#warm-transfers).
     /// Default: a simple tune.

@@ -16,7 +16,8 @@ use super::secret::{SecretText, UrlText};
 /// `[console]`
 ///
 /// The web console for the whole cluster ([console.md](console.md)). Any node can serve it. This
-/// section also enables `[history]`.
+/// section also enables `[history]` on this node. The console shows past calls only from nodes that
+/// keep a history.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Console {

@@ -185,7 +185,8 @@ pub(super) struct Prepaid {
     rating_group: Option<u32>,
     /// If the OCS does not answer, `"terminate"` rejects new calls with 503 and ends established
     /// calls when their credit runs out; `"continue"` allows both. The server's
-    /// Credit-Control-Failure-Handling overrides this. Default: `"terminate"`.
+    /// Credit-Control-Failure-Handling overrides this setting for its session. Default:
+    /// `"terminate"`.
     #[serde(default)]
     on_failure: OnFailure,
     /// Also charges for [SMS](charging.md#texts) from `prepaid` trunks. Default: `true`.

@@ -36,8 +36,9 @@ pub(super) struct SqlText {
     ca: Option<Spanned<PathBuf>>,
     /// SQL query; `$1` is the user name, and the optional `$2` the realm. It must return `ha1_md5`
     /// and `ha1_sha256`, or the columns of `subscriber`. Optional columns are `addresses`
-    /// (comma-separated `user@domain`) and `caller_id`, as in `[[user]]`. Aliases are not looked
-    /// up. Default: reads the `subscriber` table of Kamailio or OpenSIPS.
+    /// (comma-separated `user@domain`; otherwise the user name in every domain) and `caller_id`, as
+    /// in `[[user]]`. Aliases are not looked up. Default: reads the `subscriber` table of Kamailio
+    /// or OpenSIPS.
     query: Option<String>,
     /// Maximum connections, 1 to 64. Default: `4`.
     connections: Option<Spanned<usize>>,
@@ -52,7 +53,8 @@ pub(super) struct SqlText {
     /// Maximum queued requests; the excess is rejected with the `unavailable` status. Default:
     /// `1000`.
     max_waiting: Option<Spanned<usize>>,
-    /// SIP status while the database is unreachable: 503 with Retry-After, or 480. Default: `503`.
+    /// SIP status for the database's users while it does not answer in time: 503 with Retry-After,
+    /// or 480. Default: `503`.
     unavailable: Option<Spanned<u16>>,
 }
 
@@ -72,8 +74,7 @@ pub(super) struct RadiusText {
     #[serde(default)]
     dialect: Dialect,
     /// `"sbc"`: the SBC generates nonces, and the server must accept them. `"server"`: the server
-    /// generates each nonce (RFC 5090
-    /// 2.1), and must use the registrar's realm. Default: `"sbc"`.
+    /// generates each nonce (RFC 5090 §2.1), and must use the registrar's realm. Default: `"sbc"`.
     #[serde(default)]
     nonces: NoncesText,
     /// Sent as NAS-Identifier. Default: node's name.

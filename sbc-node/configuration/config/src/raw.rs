@@ -159,8 +159,9 @@ pub(super) struct Interface {
     /// Media ports and addresses. Without them, calls on this interface are rejected with 488,
     /// unless `calls.anchor-media` is `false`.
     pub(super) media: Option<Spanned<InterfaceMedia>>,
-    /// Transport for requests above 1,300 bytes to a UDP peer. `"tcp"` tries TCP first, if the
-    /// interface listens on TCP; `"udp"` sends IP fragments. Default: `"tcp"`.
+    /// Transport for requests above 1,300 bytes to a UDP peer. `"tcp"` uses TCP if the interface
+    /// listens on TCP, and falls back to UDP if the peer accepts no connection; `"udp"` sends IP
+    /// fragments. Default: `"tcp"`.
     #[serde(default)]
     pub(super) large_requests: LargeRequests,
     /// Certificates and peer verification. Needed by `tls` and `wss` listeners.
@@ -272,11 +273,11 @@ pub(super) struct Media {
     pub(super) dscp_other: Option<Spanned<u8>>,
     /// Consecutive packets with the same source and SSRC needed for latching. Default: `3`.
     pub(super) learning_packets: Option<Spanned<u8>>,
-    /// Delay before latching to a source other than the SDP address, and the silence required of
-    /// the previous source. Default: `"200ms"`.
+    /// Time that the SBC waits for media from the SDP address before it latches to another source.
+    /// A previous source must have been silent for this long. Default: `"200ms"`.
     pub(super) learning_grace: Option<Span>,
-    /// Period in which the SDP address can still replace a latched source, or a new port the old
-    /// one after renegotiation. Default: `"3s"`.
+    /// Period in which the SBC can still switch from a latched source to the SDP address, or to a
+    /// new port after an offer/answer exchange. Default: `"3s"`.
     pub(super) learning_window: Option<Span>,
 }
 
@@ -372,7 +373,7 @@ pub(super) struct Transport {
     pub(super) stun_per_second: Option<u32>,
     /// Maximum connections, inbound and outbound together. Default: `20000`.
     pub(super) max_connections: Option<Spanned<usize>>,
-    /// Maximum connections from one address, across all shards. Default: `100`.
+    /// Maximum inbound connections from one address, across all shards. Default: `100`.
     pub(super) max_connections_per_source: Option<Spanned<usize>>,
     /// Timeout for the first complete message on an inbound connection, or `"off"`. Keepalives do
     /// not count. Default: `"30s"`.
@@ -382,7 +383,7 @@ pub(super) struct Transport {
     /// Node-wide buffer limit for incomplete messages and handshakes. Above it, the connection with
     /// the oldest incomplete message is closed. Default: `67108864`.
     pub(super) unfinished_bytes: Option<Spanned<usize>>,
-    /// Maximum send queue of one connection. Default: `1048576`.
+    /// Maximum bytes queued for sending on one connection. Default: `1048576`.
     pub(super) write_queue_bytes: Option<Spanned<usize>>,
 }
 
@@ -390,9 +391,9 @@ pub(super) struct Transport {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Dns {
-    /// Name servers as `"ADDR:PORT"`, tried in order. The search list and `ndots` of
-    /// `/etc/resolv.conf` always apply. If neither lists a server, the node queries `127.0.0.1:53`.
-    /// Default: `/etc/resolv.conf`.
+    /// Name servers as `"ADDR:PORT"`, tried in order until one answers. The search list and `ndots`
+    /// of `/etc/resolv.conf` always apply, and that file is reread when it changes. If neither
+    /// lists a server, the node queries `127.0.0.1:53`. Default: `/etc/resolv.conf`.
     pub(super) servers: Vec<std::net::SocketAddr>,
     /// Timeout for one query. Default: `"2s"`.
     pub(super) timeout: Option<Span>,
@@ -465,8 +466,8 @@ pub(super) struct Trace {
 ///
 /// Mirrors SIP messages to Homer, with HEP version 3.
 ///
-/// Messages that exceed the packet limit of 65,000 bytes are skipped. heplify-server before 1.53
-/// accepts only 8 kB, and closes a TCP connection on a larger packet.
+/// Messages that exceed the packet limit of 65,000 bytes are skipped and counted. heplify-server
+/// before 1.53 accepts only 8 kB, and closes a TCP connection on a larger packet.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Hep {
@@ -526,13 +527,13 @@ pub(super) struct Cluster {
     /// `HOST[:PORT]` at which the other nodes reach this one; needed when listening on all
     /// addresses. Default: `listen`.
     pub(super) advertise: Option<Spanned<PeerText>>,
-    /// Makes this node a [witness](membership.md#two-nodes-and-a-witness), which votes but carries no calls. Cannot change
-    /// after joining. Default: `false`.
+    /// Makes this node a [witness](membership.md#two-nodes-and-a-witness), which votes and stores
+    /// the Raft log, but carries no calls. Cannot change after joining. Default: `false`.
     pub(super) witness: Option<Spanned<bool>>,
     /// Tells a new node how to find its cluster.
     pub(super) join: Option<Spanned<Join>>,
-    /// An etcd in which this node publishes its address and finds the other members' addresses.
-    /// Default: `join.etcd`.
+    /// An etcd in which this node publishes its address (under `prefix` plus the node's name, with
+    /// a 10 s lease) and finds the other members' addresses. Default: `join.etcd`.
     pub(super) register: Option<Etcd>,
     /// Time between two heartbeats of the leader. Default: `"100ms"`, or a twelfth of `handover` if
     /// that is less.

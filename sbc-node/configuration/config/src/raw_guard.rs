@@ -21,7 +21,8 @@ pub(super) struct Admission {
     /// New calls per second. Default: no limit.
     pub(super) max_cps: Option<Spanned<f64>>,
     /// Emergency numbers, which are exempt from all limits. They match before or after translation,
-    /// in any notation. `urn:service:sos` and its sub-services are always exempt. Default: `[]`.
+    /// in any notation. `urn:service:sos` and its sub-services are always exempt. Emergency calls
+    /// still count towards the limits. Default: `[]`.
     pub(super) emergency: Vec<Box<str>>,
     /// Limits by caller and by called number.
     pub(super) limit: Vec<Spanned<CallerLimit>>,
@@ -51,8 +52,8 @@ pub(super) struct CallerLimit {
     /// New calls per second; bursts of one second's worth. Default: no limit.
     pub(super) max_cps: Option<Spanned<f64>>,
     /// Response to excess calls: `"unavailable"` (503), `"forbidden"` (403) or `"silence"`. The 503
-    /// includes Retry-After only for `by = "user"` and `"all"`, because that header stops all of a
-    /// peer's calls. Default: `"unavailable"`.
+    /// includes Retry-After only for `by = "user"` and `"all"`, because a peer that receives
+    /// Retry-After stops sending calls to any number. Default: `"unavailable"`.
     #[serde(default)]
     pub(super) over: OverLimit,
 }
@@ -102,7 +103,7 @@ pub(super) struct Guard {
     /// the bans.
     pub(super) ban_lists: Vec<Spanned<PathBuf>>,
     /// Messages per second from one registered phone that flood detection ignores, up to 1000.
-    /// Bursts may be five times as large. Default: `20`.
+    /// Bursts may be five times as large. With 0, every message counts. Default: `20`.
     pub(super) user_allowance: Option<Spanned<u16>>,
     /// Networks exempt from flood detection, bans and rate limits, except limits with
     /// `by = "trunk"`. Default: `[]`.
@@ -268,8 +269,10 @@ pub(super) struct FraudProfile {
 /// `[overload]`
 ///
 /// Overload control watches queue delay, CPU usage and the cluster's commit delay. Between the low
-/// and high thresholds, the SBC rejects a growing fraction of new requests: SUBSCRIBE and PUBLISH
-/// first, then calls, and REGISTER last. In-dialog requests and emergency calls are never rejected.
+/// and high thresholds, the SBC rejects a growing fraction of new calls. It rejects new SUBSCRIBE
+/// and PUBLISH requests first, and all of them from a quarter of that range. It rejects REGISTER
+/// and shared line seizures only in the upper half of the range. In-dialog requests and emergency
+/// calls are never rejected.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Overload {

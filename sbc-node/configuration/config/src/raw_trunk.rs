@@ -49,8 +49,8 @@ pub(super) struct Trunk {
     /// with `:PORT` or `tcp://`. The most specific match on the interface wins. Default: the peers.
     #[serde(default)]
     pub(super) sources: Vec<Spanned<SourceText>>,
-    /// Matches no inbound requests to this trunk, so it can share its peers with another trunk.
-    /// Default: `false`.
+    /// The trunk has no sources, so it can share its peers with another trunk. New requests from
+    /// those peers belong to the other trunk. Default: `false`.
     #[serde(default)]
     pub(super) outbound_only: bool,
     /// In a [fleet](fleet.md#the-cell-of-a-request): the site cluster that handles this
@@ -133,9 +133,9 @@ pub(super) struct Trunk {
     /// handles hold and transfers locally
     /// ([trunks.md#interop-settings](trunks.md#peers-that-take-no-re-invite)). Default: `true`.
     pub(super) reinvite: Option<Spanned<bool>>,
-    /// Puts the trunk in the trust domain (RFC 3325). Only trusted trunks send and receive
-    /// P-Asserted-Identity, Diversion and History-Info through the SBC ([headers.md](headers.md)).
-    /// Default: `false`.
+    /// Puts the trunk in the trust domain (RFC 3325). The SBC accepts P-Asserted-Identity,
+    /// Diversion and History-Info only from trusted trunks, and passes them only to trusted trunks
+    /// ([headers.md](headers.md)). Default: `false`.
     #[serde(default)]
     pub(super) trusted: bool,
     /// On the `[registrar]` trunk: lets users call with any From, as a PBX does when it forwards a
@@ -177,8 +177,9 @@ pub(super) struct Trunk {
     #[serde(default)]
     pub(super) symmetric: bool,
     /// Relays the trunk's 401 and 407 to the phone if `credentials` cannot answer them, and relays
-    /// the phone's credentials back. With `false`, the phone receives 403. Default: `true` for a
-    /// trunk of `[[registrar.upstream]]`, else `false`.
+    /// the phone's credentials to the trunk, except those for the SBC's own realm. With `false`,
+    /// the phone receives 403. Default: `true` for a trunk of `[[registrar.upstream]]`, else
+    /// `false`.
     #[serde(default)]
     pub(super) pass_challenges: Option<Spanned<bool>>,
     /// `"ipv4"` or `"ipv6"` for its media; `"auto"` follows its SDP or signalling address. Default:
@@ -206,8 +207,8 @@ pub(super) struct Trunk {
     pub(super) ringback: Option<Spanned<String>>,
     /// Music on hold (a `[[sound]]`) played to this trunk when the other leg holds. Default: none.
     pub(super) hold_music: Option<Spanned<String>>,
-    /// Sends the trunk a silent RTP packet after this long without one in an answered call; 1 s to
-    /// 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
+    /// In an answered call, sends the trunk a packet of silence if the SBC has sent it no RTP for
+    /// this long; 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
     pub(super) rtp_keepalive: Option<Spanned<Span>>,
     /// Generates RTCP for this trunk whenever the other leg sends none. With `false`, only during
     /// hold, transcoding and playback ([audio.md](audio.md#rtcp)). Default: `false`.
@@ -249,8 +250,8 @@ pub(super) struct Trunk {
     #[serde(default = "yes")]
     pub(super) rel100: bool,
     /// Preconditions (RFC 3312) in outbound calls. `"pass"` relays the caller's; `"never"`
-    /// completes them before calling the trunk; `"always"` adds them if the caller sent none
-    /// ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
+    /// completes them with the caller before calling the trunk; `"always"` adds them if the caller
+    /// sent none ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
     #[serde(default)]
     pub(super) preconditions: PreconditionMode,
     /// `"gated"` offers P-Early-Media in outbound INVITEs. In the trunk's calls, the caller's early
@@ -621,9 +622,10 @@ pub(super) struct Group {
     pub(super) trunks: Vec<Spanned<String>>,
     /// Trunk selection. `"round-robin"`: rotates the first trunk; `"caller"`: keeps each caller on
     /// one trunk; `"least-calls"`: least busy first, relative to weight; `"quality"`: random,
-    /// weighted by `weights`, answer ratio and PDD; `"price"`: cheapest first, skipping trunks
-    /// without a rate. `"call-id"`, `"user"`, `"domain"`: like `"caller"`, but
-    /// [hash that field](trunks.md#hashing-orders). Default: as listed, or by `weights`.
+    /// weighted by `weights`, answer ratio and PDD; `"price"`: cheapest first and by quality at
+    /// equal prices, skipping trunks without a rate for the number. `"call-id"`, `"user"`,
+    /// `"domain"`: like `"caller"`, but [hash that field](trunks.md#hashing-orders). Default: as
+    /// listed, or by `weights`.
     pub(super) order: Option<Strategy>,
     /// One weight per trunk, for weighted random order. Weight 0 comes last.
     pub(super) weights: Option<Spanned<Vec<u32>>>,
@@ -693,8 +695,8 @@ pub(super) struct Route {
     /// A prefix file; the longest match on the Request-URI user decides. Unmatched numbers continue
     /// to the next route.
     pub(super) prefixes: Option<Spanned<PathBuf>>,
-    /// Declares that the file's prefixes omit `+` on purpose, which silences `check`. Default:
-    /// `false`.
+    /// Declares that the file's prefixes omit `+` on purpose, so that `sbc-node check` does not
+    /// warn that a spreadsheet may have removed it. Default: `false`.
     pub(super) bare_numbers: bool,
     /// Routes by the cluster's [DID table](customers.md#numbers). Unlisted numbers continue to the
     /// next route. Default: `false`.

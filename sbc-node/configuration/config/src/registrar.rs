@@ -47,8 +47,9 @@ pub(super) struct Registrar {
     /// `bob@192.0.2.10` is the user `bob@example.com`. Default: none.
     #[serde(default)]
     domain_aliases: BTreeMap<String, Spanned<String>>,
-    /// Makes each domain a separate tenant with its own realm and user names. Calls stay within the
-    /// tenant unless a route specifies another `domain`. Default: `false`.
+    /// Makes each domain a separate tenant with its own user names, and with the domain as its
+    /// digest realm. Calls stay within the tenant unless a route specifies another `domain`.
+    /// Default: `false`.
     #[serde(default)]
     tenants: bool,
     /// Requires digest authentication for out-of-dialog requests from phones. Default: `true`.

@@ -40,8 +40,9 @@ pub(super) struct Lookup {
     /// Name for the script, logs and metrics.
     name: Spanned<String>,
     /// `"caller-name"`: sets the caller's display name (CNAM). `"portability"`: adds the routing
-    /// number (LNP) as `;rn=…;npdi`, and rates the call by it. `"enum"`: replaces the called number
-    /// with a URI, if a route matches its domain. Default: only for the script.
+    /// number (LNP) as `;rn=…;npdi`, and rates the call by it; an answer that is not a number is
+    /// ignored and raises an alarm. `"enum"`: replaces the called number with a URI, if a route
+    /// matches its domain. Default: only for the script.
     #[serde(rename = "use")]
     what: Option<Use>,
     /// Trunks to whose calls `use` applies. Default: all.

@@ -20,9 +20,9 @@ use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
 
 /// `[[cdr.sink]]`
 ///
-/// Delivers CDRs to a [billing system](call-records.md#billing-systems). Set exactly one of `url`,
-/// `database`, `radius`, `diameter` and `amqp`. While the system is unreachable, CDRs wait in the
-/// CDR files.
+/// Delivers each CDR once to a [billing system](call-records.md#billing-systems). Set exactly one
+/// of `url`, `database`, `radius`, `diameter` and `amqp`. While the system is unreachable, CDRs
+/// wait in the CDR files.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Sink {

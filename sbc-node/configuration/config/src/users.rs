@@ -25,9 +25,9 @@ pub(super) struct UserText {
     /// Hex of MD5 of `name:realm:password`.
     ha1_md5: Option<Spanned<SecretText>>,
     /// Hex of SHA-256 of `name:realm:password`. With `auth`, a user needs one of the two hashes,
-    /// unless `locked` or `forward` is set.
+    /// unless `locked` or `forward` is set. A user without a hash cannot authenticate.
     ha1_sha256: Option<Spanned<SecretText>>,
-    /// Blocks authentication. The user keeps its addresses and DIDs. Default: `false`.
+    /// Blocks authentication. The user keeps its `addresses` and `aliases`. Default: `false`.
     #[serde(default)]
     locked: bool,
     /// Addresses of record that the user may register and call from; `user` or

@@ -124,8 +124,8 @@ macro_rules! cdr_fields {
                 /// The wait in a [queue or park slot](queues.md). The conversation that follows is
                 /// a second call, whose `transfer_of` points to this one. Absent for other calls.
                 [queues] queue: Option<Queue> = IfAny(cdr.queue()),
-                /// The route, trunks or rule that caused `refusal`, if known:
-                /// `route out, trunk alpha is full`.
+                /// The route, trunks or rule that caused `refusal`:
+                /// `route out, trunk alpha is full`. Absent if there are no details.
                 [end] refusal_detail: Option<String> = IfAny(cdr.grounds().map(ToString::to_string)),
                 /// The limit behind `refusal`. Absent if no limit was reached.
                 [end] limit: Option<Limit> = IfAny(cdr.grounds().and_then(|about| about.limit.as_ref())),

@@ -285,7 +285,8 @@ words! {
         RecorderUnreachable = "recorder-unreachable" => "the recorder cannot be reached",
         /// The recorder did not answer within `recording.timeout`.
         RecorderSilent = "recorder-silent" => "the recorder does not answer",
-        /// The recorder rejected the session or an essential re-INVITE. `status` is its response.
+        /// The recorder rejected the session, or a change without which it would miss audio.
+        /// `status` is its response.
         RecorderRefused = "recorder-refused" => "the recorder refuses the recording",
         /// The recorder sent a BYE, or no longer knows the dialog.
         RecorderLeft = "recorder-left" => "the recorder has ended the recording",

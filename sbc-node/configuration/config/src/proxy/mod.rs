@@ -41,8 +41,9 @@ pub(super) struct RawOptions {
     /// Interval of [OPTIONS pings](proxy.md#nat-pings) to phones registered over UDP, `"5s"`
     /// to `"1h"`. Default: none.
     nat_ping: Option<Spanned<Span>>,
-    /// Instead of a target: forwards the request through this proxy interface to the host in its
-    /// [Request-URI](proxy.md#relay-by-request-uri). Default: none.
+    /// Name of a proxy interface. The route then needs no target: it forwards the request through
+    /// that interface to the host in its [Request-URI](proxy.md#relay-by-request-uri). Default:
+    /// none.
     relay: Option<Spanned<String>>,
 }
 

@@ -19,8 +19,8 @@ pub(crate) struct RingGroupText {
     /// Additional numbers, such as its DID.
     #[serde(default)]
     pub(super) aliases: Vec<Spanned<String>>,
-    /// Its caller ID for calls to external numbers, used as when a user forwards a call. Default:
-    /// none.
+    /// The group's caller ID for calls to external numbers. It works like the `caller-id` of a user
+    /// who forwards a call. Default: none.
     pub(super) caller_id: Option<Spanned<String>>,
     /// 1 to 50 users or external numbers.
     pub(super) members: Vec<Spanned<String>>,
@@ -60,8 +60,8 @@ pub(crate) struct QueueText {
     /// Additional numbers, such as its DID.
     #[serde(default)]
     pub(super) aliases: Vec<Spanned<String>>,
-    /// Its caller ID for calls to external numbers, used as when a user transfers a call. Default:
-    /// none.
+    /// The queue's caller ID for calls to external numbers. It works like the `caller-id` of a user
+    /// who transfers a call. Default: none.
     pub(super) caller_id: Option<Spanned<String>>,
     /// 1 to 5,000 users, external numbers, or numbers that are routed to a bot.
     pub(super) agents: Vec<Spanned<String>>,

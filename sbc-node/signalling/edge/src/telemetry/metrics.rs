@@ -215,7 +215,8 @@ impl Metrics {
             histogram "sbc_call_setup_seconds" = calls.setup_seconds;
             /// From answer to end.
             histogram "sbc_call_duration_seconds" = calls.duration_seconds;
-            /// Outbound attempts on a trunk, counted when the call ends.
+            /// Outbound attempts on a trunk, counted when the call ends. A call counts on each
+            /// trunk that it tried.
             counter "sbc_trunk_attempts" {trunk} = calls.trunks.attempts;
             /// Attempts that the trunk answered. Divided by all attempts, this is its ASR.
             counter "sbc_trunk_answered" {trunk} = calls.trunks.answered;
@@ -226,9 +227,10 @@ impl Metrics {
             counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
             /// PDD: time from INVITE to first ringing or answer, by outbound trunk.
             histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
-            /// Mean MOS of the audio from each leg of completed calls. Missing audio counts as 1.
+            /// Mean MOS of the audio from each leg, counted when an answered call ends. Missing
+            /// audio counts as 1.
             histogram "sbc_call_mos" {trunk} = calls.mos;
-            /// Legs of completed calls from which no audio arrived.
+            /// Legs from which no audio arrived, counted when an answered call ends.
             counter "sbc_call_missing_audio" {trunk} = calls.missing_audio;
         }
         let sources = Sources::default();

@@ -14,7 +14,8 @@ pub(super) fn of_shard(stats: &ProxyStats, shard: usize, out: &mut Vec<Sample>) 
         counter "sbc_proxy_stateless_responses" {shard} = stats.stateless_responses;
         /// Requests that the proxy rejected before trying a target.
         counter "sbc_proxy_refused" {shard} = stats.refused;
-        /// Requests rejected for a forged token or Route header.
+        /// Requests rejected for an invalid route token, or a Route header that leads away from the
+        /// route's targets.
         counter "sbc_proxy_forged_routes" {shard} = stats.forged_routes;
         /// Requests rejected as loops (482).
         counter "sbc_proxy_loops" {shard} = stats.loops;
