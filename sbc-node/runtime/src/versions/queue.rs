@@ -64,7 +64,7 @@ pub enum ChangeError {
     Edit(Status),
     #[error("{0}")]
     Off(String),
-    #[error("version {in_force} is in force, and the change names another as its parent")]
+    #[error("version {in_force} is active, but the change is based on another version")]
     Stale { in_force: u64 },
     #[error(
         "version {version} waits for its confirmation: confirm it or roll it back first{cause}"
@@ -80,7 +80,7 @@ pub enum ChangeError {
     #[error("too many changes wait at this node")]
     Busy,
     /// A node cannot load even the version in force, so the change is not at fault.
-    #[error("node {node} cannot load the version in force, so nothing can be provisioned: {cause}")]
+    #[error("node {node} cannot load the active version, so nothing can be provisioned: {cause}")]
     NodeFault { node: String, cause: String },
     #[error(transparent)]
     TooLarge(BundleError),
@@ -262,8 +262,8 @@ impl Source for ChangeQueue {
         let counters = [&self.applied, &self.unchanged, &self.refused, &self.failed];
         for (outcome, count) in ["applied", "unchanged", "refused", "failed"].iter().zip(counters) {
             samples! { out;
-                /// Changes of the cluster's configuration that were asked of this node: `applied`,
-                /// `unchanged`, `refused`, or `failed` for lack of a majority or of a node.
+                /// Configuration changes requested through this node: `applied`, `unchanged`,
+                /// `refused`, or `failed` because a majority or a node was unavailable.
                 counter "sbc_config_changes" {outcome} = count;
             }
         }

@@ -180,7 +180,11 @@ mod tests {
                 "do-not-disturb",
                 "disturbed",
             ),
-            (failed(json!({ "cause": "line-busy", "status": 486 })), "line-busy", "line keys"),
+            (
+                failed(json!({ "cause": "line-busy", "status": 486 })),
+                "line-busy",
+                "shared line appearances",
+            ),
             (failed(dated), "certificate", "expired on 2026-11-30 at 23:59:59 UTC."),
             (audio(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
             (audio(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),
@@ -200,6 +204,11 @@ mod tests {
             ),
             (failed(json!({ "cause": "password" })), "credentials", "trunk alpha"),
             (failed(json!({ "cause": "codec" })), "codec", "no codec in common"),
+            (
+                failed(json!({ "cause": "codec", "failure": "SRTP With SDES Required" })),
+                "encryption",
+                "`media-security`",
+            ),
             (failed(json!({ "cause": "offline" })), "offline", "not registered"),
             (
                 failed(json!({ "cause": "offline", "status": 404 })),
@@ -293,7 +302,7 @@ mod tests {
             (transfer, "A route forbids calls to 0049301234 for 201@a (route out)."),
             (
                 forwarding,
-                "The call to 0049301234 could not be sent on. A route forbids calls to its new target \
+                "The call to 0049301234 could not be forwarded. A route forbids calls to its new target \
                  for the party that sent it on (route bar, sent on to +49900123).",
             ),
             (locked, "The call to 0049301234 is not allowed (user 201@a is locked)."),
