@@ -12,8 +12,9 @@ fn git(arguments: &[&str]) -> Option<String> {
 fn checked_out_commit() -> Option<String> {
     // An archive may be unpacked inside another repository, whose commit says nothing about these files.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Git appends to its log whenever HEAD moves to another commit.
-    for name in ["HEAD", "logs/HEAD"] {
+    // One of these changes whenever HEAD moves to another commit, depending on how git stores references.
+    let branch = git(&["rev-parse", "--symbolic-full-name", "HEAD"])?;
+    for name in ["HEAD", "logs/HEAD", "reftable", &branch] {
         let path = git(&["rev-parse", "--git-path", name])?;
         if Path::new(&path).exists() {
             println!("cargo::rerun-if-changed={path}");
@@ -24,6 +25,7 @@ fn checked_out_commit() -> Option<String> {
 
 fn main() {
     println!("cargo::rerun-if-env-changed=SBC_COMMIT");
-    let commit = std::env::var("SBC_COMMIT").ok().or_else(checked_out_commit);
+    let commit = std::env::var("SBC_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let commit = commit.or_else(checked_out_commit);
     println!("cargo::rustc-env=SBC_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }

@@ -12,6 +12,10 @@ fn follow(page: &str) {
     if let Some(tool) = TOOLS.into_iter().find(|tool| !is_installed(tool)) {
         return skip(page, &format!("no {tool} here"));
     }
+    let has_asterisk = is_installed("asterisk") || root().join("target/asterisk").exists();
+    if page.contains("asterisk") && !has_asterisk {
+        return skip(page, "no Asterisk here: make deps installs it");
+    }
     if !can_make_namespaces(page) {
         return;
     }

@@ -8,7 +8,8 @@ VARYING = {
     "date": (r"\b\d{4}-\d\d-\d\d(?!\d)", r"\d{4}-\d\d-\d\d"),
     "time": (r"(?<![\d.:])\d\d?:\d\d(?::\d\d)?(?:\.\d+)?(?!\d)", r"\d+:[\d:.]+"),
     "duration": (r"(?<![\w.])\d+(?:\.\d+)? ?m?s\b", r"[\d.]+ ?(?:m?s|m ?\d+s)"),
-    "fraction": (r"(?<![\w.])\d+\.\d+(?![\w.])", r"\d+(?:\.\d+)?"),
+    # A measured value, such as a MOS. A whole number with ".0" is a count.
+    "fraction": (r"(?<![\w.])\d+\.(?!0\b)\d+(?![\w.])", r"\d+(?:\.\d+)?"),
     "port": (r"(?<=\d):\d{5}\b", r":\d+"),
     "space": (r"\s+", r"\s+"),
     "rule": (r"[-─]{3,}", r"[-─]+"),

@@ -26,7 +26,6 @@ class Command:
     place: str
     machine: str
     line: str
-    may_fail: bool
     output: list = field(default_factory=list)
 
 
@@ -59,14 +58,14 @@ class PeerAction:
     line: str
 
 
-def commands(place, lines, may_fail):
+def commands(place, lines):
     steps = []
     for line in lines:
         prompt = PROMPT.fullmatch(line)
         if steps and steps[-1].line.endswith("\\"):
             steps[-1].line += "\n" + line
         elif prompt:
-            steps.append(Command(place, prompt[1] or FIRST_MACHINE, prompt[2], may_fail))
+            steps.append(Command(place, prompt[1] or FIRST_MACHINE, prompt[2]))
         elif steps:
             steps[-1].output.append(line)
         else:
@@ -104,7 +103,7 @@ def block(place, info, lines):
     if language in NOT_PLAYED:
         return []
     if language == "console":
-        return commands(place, lines, "fails" in flags)
+        return commands(place, lines)
     if language == "diff":
         return [edit(place, lines)]
     # A comment would become a part of a CSV or JSON file, so the fence may name the file instead.

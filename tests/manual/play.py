@@ -84,7 +84,7 @@ class Reader:
         deadline = time.monotonic() + (patience_s if READ_ONLY.match(line) else 0)
         while True:
             status, output = run(["on", step.machine, line])
-            is_right = (status == 0 or step.may_fail) and (not step.output or self.examples.match(step.output, output))
+            is_right = status == 0 and (not step.output or self.examples.match(step.output, output))
             if is_right or time.monotonic() >= deadline:
                 break
             time.sleep(0.2)
@@ -100,7 +100,7 @@ class Reader:
 def main():
     shows = "--show" in sys.argv
     binaries, path = (Path(word).resolve() for word in sys.argv[1:] if word != "--show")
-    if "LAB" not in os.environ:
+    if "MANUAL_LAB" not in os.environ:
         os.execv(HERE / "bin/lab", ["lab", str(binaries), sys.executable, "-B", str(HERE / "play.py"),
                                     *["--show"] * shows, str(binaries), str(path)])
     reader = Reader(shows)

@@ -22,6 +22,9 @@ class Output(unittest.TestCase):
         for right, wrong in [(" 200 ", " 403 "), (" 101 ", " 102 "), (".101:", ".102:"), (":5060", ":5061")]:
             self.assertFalse(Examples().match([ROW], ROW.replace(right, wrong)), wrong)
 
+    def test_a_count_with_a_decimal_point_may_not(self):
+        self.assertFalse(Examples().match(["up 1.0"], "up 0.0"))
+
     def test_lines_are_left_out_only_where_the_page_says_so(self):
         self.assertFalse(Examples().match(["ok"], "warning\nok"))
         self.assertTrue(Examples().match(["...", "ok"], "warning\nok"))

@@ -186,8 +186,12 @@ fn a_leader_that_cannot_commit_appends_a_repeated_write_only_once() {
     assert!((50 * 1_600..2 * 50 * 1_600).contains(&appended), "{appended} bytes");
 
     world.narrow_links.clear();
-    world.pass(6).expect("invariants");
-    assert!(world.status(follower).pending < 50, "the writes are committed after the repair");
+    // A write that had been dropped for good would stay pending for 30 s.
+    let is_drained = (0..10).any(|_| {
+        world.pass(1).expect("invariants");
+        world.status(follower).pending == 0
+    });
+    assert!(is_drained, "the writes are committed after the repair");
 }
 
 /// These seeds once filled the log with copies.

@@ -17,9 +17,6 @@ use crate::contract::StoreId;
 use crate::media::Side;
 use crate::sip::Method;
 
-/// The wait for the commit of a call's end. It outlasts the lease of a node that is cut off.
-const END_WAIT: Duration = Duration::from_secs(4);
-
 /// Answers a BYE, and lets `act` draw its consequences.
 pub(super) fn accept(
     call: &mut Call,
@@ -49,7 +46,7 @@ fn commit_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
         && commit::has_floating_address(call)
         && replica::is_writable(call.view(), cx)
         && call.exchanges.bye_answer.is_none();
-    if waits { Some(cx.env.config.calls.commit_wait?.max(END_WAIT)) } else { None }
+    if waits { Some(cx.env.config.calls.commit_wait?.max(commit::LEASE_WAIT)) } else { None }
 }
 
 /// Sends the 200 that has waited for a write. If that has failed, the CDR on this node's disk ends the

@@ -35,8 +35,11 @@ use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
-/// The wait for a commit in a call at floating addresses. It outlasts the lease, so that a node that
-/// is cut off confirms nothing. A node whose links lose large packets keeps its lease for up to 7 s.
+/// A wait for a commit that outlasts the lease of a node that is cut off. It is for requests that get no
+/// response meanwhile, because a proxy may give those up after 5 s.
+pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(4);
+/// The wait for a commit before a change is confirmed at floating addresses. It also outlasts the lease of
+/// a node whose links lose large packets, which is up to 7 s.
 const FLOATING_WAIT: Duration = Duration::from_secs(8);
 
 /// Whether the changes of a call wait for a commit.
@@ -67,15 +70,19 @@ pub(crate) fn patient_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
     Some(if has_floating_address(call) { usual.max(FLOATING_WAIT) } else { usual })
 }
 
-/// Writes the call. `may_outlast_lease`: no peer is left waiting if this node loses its addresses
-/// meanwhile.
-pub(super) fn write(
+/// Writes the call. The wait may outlast the lease, so no peer may depend on a response from this very node.
+pub(super) fn write(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
+    write_waiting(call, cx, FLOATING_WAIT)
+}
+
+/// Writes the call, and waits at least `floating_wait` for the commit if another node could get the call.
+fn write_waiting(
     call: &mut Bridge<'_>,
     cx: &mut Cx<'_>,
-    may_outlast_lease: bool,
+    floating_wait: Duration,
 ) -> Option<StoreId> {
     let usual = cx.env.config.calls.commit_wait?;
-    let wait = if may_outlast_lease && floats(call) { usual.max(FLOATING_WAIT) } else { usual };
+    let wait = if floats(call) { usual.max(floating_wait) } else { usual };
     call.replicator().write(cx, Some(wait))
 }
 
@@ -128,8 +135,14 @@ pub(super) fn hold_answer(
 }
 
 fn hold(call: &mut Bridge<'_>, cx: &mut Cx<'_>, change: HeldChange, may_outlast_lease: bool) {
+    let floating_wait = match change.step {
+        _ if !may_outlast_lease => Duration::ZERO,
+        // A failed commit refuses the offer, so a shorter wait confirms nothing too early.
+        HeldStep::Offer { .. } => LEASE_WAIT,
+        HeldStep::Answer { .. } => FLOATING_WAIT,
+    };
     call.exchanges.held = Some(Box::new(change));
-    let store = write(call, cx, may_outlast_lease);
+    let store = write_waiting(call, cx, floating_wait);
     if let Some(held) = &mut call.exchanges.held {
         held.store = store;
     }
@@ -138,7 +151,7 @@ fn hold(call: &mut Bridge<'_>, cx: &mut Cx<'_>, change: HeldChange, may_outlast_
 /// Holds the hand-over of a transfer. The transferor's BYE cannot be taken back, so the node first
 /// makes sure that it can write.
 pub(super) fn hold_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
-    let store = write(call, cx, true);
+    let store = write(call, cx);
     if let Some(transfer) = call.phase.transfer_mut() {
         transfer.commit = store;
     }
@@ -160,7 +173,7 @@ pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -
 /// Begins the write that our own re-INVITE waits for; `None` if it need not wait. Without a majority, the
 /// wait would only delay audio.
 pub(crate) fn write_before_invite(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
-    if is_needed(call, cx) && !cx.env.node.lacks_majority() { write(call, cx, true) } else { None }
+    if is_needed(call, cx) && !cx.env.node.lacks_majority() { write(call, cx) } else { None }
 }
 
 /// Releases an ACK or a refresh that has waited for this write, even if the write has failed.

@@ -57,7 +57,7 @@ impl Bridge<'_> {
         // RFC 3264 §8: the offers of a further node need the `m=` lines that this one adds.
         if lines(self) > before
             && commit::is_needed(self, cx)
-            && let Some(store) = commit::write(self, cx, true)
+            && let Some(store) = commit::write(self, cx)
         {
             return self.hold_ack(side, ok, AckWait::Write(store));
         }

@@ -352,7 +352,7 @@ fn a_transferred_call_without_a_committed_record_refuses_a_change_that_it_cannot
     let offer = hold_answer().replace("recvonly", "sendonly");
     let hold = b_request(&mut w, &call.invite, "bobtag", "INVITE", 7, &offer);
     w.says(Who::B, &hold);
-    assert!(w.last_wait > Some(Duration::from_secs(7)), "{:?}", w.last_wait);
+    assert_eq!(w.last_wait, Some(Duration::from_secs(4)));
     let id = w.held.pop_back().unwrap();
     w.input(Input::Stored { id, replicated: false });
     w.expect(Who::B, "491");
