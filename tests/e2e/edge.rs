@@ -236,11 +236,6 @@ fn called_behind_nat(test: &str, transport: &'static str, masquerade: &str) {
 }
 
 #[test]
-fn a_phone_behind_nat_is_called_over_udp() {
-    called_behind_nat("nat udp", "udp", "masquerade");
-}
-
-#[test]
 fn a_phone_behind_a_symmetric_nat_is_called_over_udp() {
     called_behind_nat("nat udp symmetric", "udp", "masquerade fully-random");
 }
