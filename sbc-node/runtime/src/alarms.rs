@@ -131,7 +131,9 @@ impl Reports {
             uptime: self.started.elapsed(),
             is_confirmed: open.is_confirmed,
             awaits_probes: trunk.is_some_and(|trunk| {
-                trunk.config.probe.is_some() && awaits_probes(&trunk.status())
+                // The holder of the floating address probes instead, and raises its own alarm.
+                let is_suspended = trunk.peer_health(0).is_some_and(|peer| peer.is_suspended());
+                trunk.config.probe.is_some() && !is_suspended && awaits_probes(&trunk.status())
             }),
             registration: registration.map(|own| own.status().state),
             lacks_lease: self.lacks_lease(),

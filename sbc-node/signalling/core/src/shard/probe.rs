@@ -99,6 +99,18 @@ const SPREAD: Duration = Duration::from_millis(1);
 /// Maximum number of servers of one peer that are probed.
 const SERVERS_MAX: usize = 8;
 
+/// Whether a probe needs a connection from a floating address that another node holds. That node passes
+/// on the responses to datagrams, but it cannot do so for a connection.
+fn needs_address_of_other_node(cx: &OwnCx<'_>, trunk: &Trunk, target: &Target) -> bool {
+    let Some(interface) = cx.interfaces.get(usize::from(trunk.config.interface.0)) else {
+        return false;
+    };
+    target.transport.is_reliable()
+        && interface
+            .listener_for(target)
+            .is_some_and(|source| interface.elsewhere.has(source.group))
+}
+
 impl Prober {
     /// A prober for the shard `hint`, with nothing to probe yet.
     pub(crate) fn new(now: Instant, hint: ShardHint) -> Self {
@@ -210,10 +222,19 @@ impl Prober {
         let is_name = trunk.config.peers.get(peer).is_some_and(|peer| peer.ip().is_none());
         let next = match probe.policy {
             Some(_) if probe.begins <= cx.now => {
+                let has_servers = !targets.is_empty();
+                targets.retain(|target| !needs_address_of_other_node(cx, &trunk, target));
                 targets.truncate(SERVERS_MAX);
                 probe.servers.retain(|(server, _)| targets.contains(server));
-                self.send(cx, index, targets, Some(PeerProblem::NoAddress));
-                return true;
+                if !has_servers || !targets.is_empty() {
+                    self.send(cx, index, targets, Some(PeerProblem::NoAddress));
+                    return true;
+                }
+                // A peer that counted as down here would get no calls after a takeover.
+                if let Some(health) = trunk.peer_health(peer) {
+                    health.suspend();
+                }
+                RESOLVE_AGAIN
             }
             Some(_) => {
                 let left = probe.begins - cx.now;

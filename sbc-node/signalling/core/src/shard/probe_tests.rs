@@ -349,3 +349,24 @@ fn failed_probes_do_not_count_while_a_cloud_does_not_deliver_their_address() {
     b.run_for(Duration::from_secs(40));
     assert_eq!(b.health("one"), PeerHealth::Down);
 }
+
+#[test]
+fn a_standby_does_not_count_a_peer_as_down_to_which_only_the_holder_can_connect() {
+    let mut b = Bench::new(&["one"]);
+    b.interfaces[0].listeners[0].group = 1;
+    b.interfaces[0].listeners[0].transport = Transport::Tcp;
+    b.targets = vec![Target { transport: Transport::Tcp, ..target(1) }];
+    b.run_for(Duration::from_secs(40));
+    assert_eq!(b.health("one"), PeerHealth::Down);
+
+    b.interfaces[0].elsewhere.set(vec![1]);
+    b.run_for(Duration::from_secs(20));
+    b.asked.clear();
+    b.run_for(Duration::from_secs(60));
+    assert_eq!((b.health("one"), b.asked.len()), (PeerHealth::Unknown, 0));
+
+    b.answers = vec![(b.targets[0], 200)];
+    b.interfaces[0].elsewhere.set(Vec::new());
+    b.run_for(Duration::from_secs(3));
+    assert_eq!(b.health("one"), PeerHealth::Up);
+}

@@ -92,6 +92,8 @@ pub struct Health {
     recoveries: AtomicU32,
     /// Probes without an answer.
     missed: AtomicU32,
+    /// Only another node can reach the peer at present, so this one does not probe it.
+    is_suspended: AtomicBool,
     /// Consecutive results that contradict the current state.
     streak: Mutex<u32>,
     /// Whether there is a `problem`. It can be read without the lock.
@@ -110,6 +112,7 @@ impl Default for Health {
             state: AtomicU8::new(UNKNOWN),
             recoveries: AtomicU32::new(0),
             missed: AtomicU32::new(0),
+            is_suspended: AtomicBool::new(false),
             streak: Mutex::new(0),
             is_troubled: AtomicBool::new(false),
             problem: Mutex::new(None),
@@ -143,8 +146,21 @@ impl Health {
         self.state() != PeerHealth::Down
     }
 
+    /// Forgets the state until the next probe, because this node cannot send any.
+    pub fn suspend(&self) {
+        self.is_suspended.store(true, Ordering::Relaxed);
+        self.state.store(UNKNOWN, Ordering::Relaxed);
+        *self.streak.lock() = 0;
+        self.note_problem(None);
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
+    }
+
     /// Takes the result of one probe; returns the change if the peer went up or down.
     pub fn probed(&self, policy: &ProbePolicy, ok: bool) -> Option<HealthChange> {
+        self.is_suspended.store(false, Ordering::Relaxed);
         self.missed.fetch_add(u32::from(!ok), Ordering::Relaxed);
         let mut streak = self.streak.lock();
         let (next, need, change) = match (self.state(), ok) {

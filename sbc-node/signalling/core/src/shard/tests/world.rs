@@ -148,7 +148,7 @@ pub(super) struct World {
     /// Commits are answered at once unless held.
     pub(super) hold_stores: bool,
     pub(super) held: VecDeque<StoreId>,
-    /// How long the last awaited commit may take.
+    /// The time that the last awaited commit may take.
     pub(super) last_wait: Option<Duration>,
     /// The only connection that still works; without one, all of them do.
     pub(super) only_conn: Option<ConnId>,
