@@ -37,7 +37,7 @@ class Examples:
             pattern += r"(?:.*\n)*?" if line == "..." else self.line_pattern(line, examples) + r"\n"
         found = re.fullmatch(pattern, "".join(line.strip() + "\n" for line in actual.splitlines() if line.strip()))
         if found:
-            self.values.update(zip(examples, found.groups()))
+            self.values.update(zip(examples, found.groups(), strict=True))
         return found is not None
 
     def line_pattern(self, line, examples):

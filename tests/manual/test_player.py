@@ -14,7 +14,8 @@ ROW = "2027-01-05 11:47:43  a6e7ac643e8dae82  101  192.168.1.101:5060  200  2.1 
 class Output(unittest.TestCase):
     def test_times_ids_and_spacing_may_differ(self):
         examples = Examples()
-        self.assertTrue(examples.match([ROW], "2028-02-06 01:02:03 0123456789abcdef 101 192.168.1.101:5060 200 14 ms 3.9"))
+        later = "2028-02-06 01:02:03 0123456789abcdef 101 192.168.1.101:5060 200 14 ms 3.9"
+        self.assertTrue(examples.match([ROW], later))
         self.assertEqual(examples.substitute("explain a6e7ac643e8dae82"), "explain 0123456789abcdef")
         self.assertFalse(examples.match(["a6e7ac643e8dae82"], "fedcba9876543210"), "an example keeps its value")
 

@@ -47,7 +47,7 @@ pub(super) fn convert(
     let directory = Directory::new(routing);
     by_country(cx, file, interfaces, &directory, &mut lists);
     access(cx, raw, interfaces, &directory, &mut lists);
-    check_rules_for_phones(cx, file, &directory);
+    check_rules_for_phones(cx, file);
     GuardConfig {
         pike_mode: raw.mode,
         pike: pike(cx, raw),
@@ -207,13 +207,10 @@ fn access(
 
 /// A phone belongs to the registrar's trunk only once it is authenticated, which is after the access lists
 /// have decided. So the lists of that trunk would silently restrict nobody.
-fn check_rules_for_phones(cx: &mut Context<'_>, file: &raw::File, directory: &Directory<'_>) {
+fn check_rules_for_phones(cx: &mut Context<'_>, file: &raw::File) {
     let Some(registrar) = &file.registrar else { return };
     for trunk in file.trunk.iter().map(Spanned::get_ref) {
-        let has_addresses = directory
-            .trunk(trunk.name.get_ref())
-            .is_some_and(|known| !known.sources.is_empty() || !known.peers.is_empty());
-        if has_addresses || !registrar.get_ref().trunk.contains(&trunk.name) {
+        if !registrar.get_ref().trunk.contains(&trunk.name) {
             continue;
         }
         let rules = file.guard.access.iter().filter_map(|rule| rule.get_ref().trunk.as_ref());
@@ -623,7 +620,7 @@ mod tests {
                 "[[interface]]\nname = 'outside'\nlisten = 'udp://10.0.0.1'\n\
                  [[trunk]]\nname = 'phones'\ninterface = 'outside'\n\
                  [registrar]\ntrunk = 'phones'\ndomains = 'a.example'\n\
-                 [[user]]\nname = '101'\npassword = 'a-long-password'\n\
+                 [[user]]\nname = '101'\nha1-md5 = '0123456789abcdef0123456789abcdef'\n\
                  [[guard.access]]\n{subject}\ntransports = 'udp'\naccess = 'reject'\n"
             );
             let config = crate::check(&text, Path::new(".")).unwrap();

@@ -145,7 +145,7 @@ mod tests {
             loadmodule \"ims_qos.so\"\nloadmodule \"ims_isc.so\"\nloadmodule\n";
         std::fs::write(script.path(), text).unwrap();
         let summary = run(tables(), &["--script", script.path().to_str().unwrap()]).summary;
-        let tasks = summary.lines().filter(|line| line.contains(".md)"));
+        let tasks = summary.lines().filter(|line| line.contains(".md"));
         let named: Vec<_> = tasks.filter_map(|line| Some(line.trim().split_once(':')?.0)).collect();
         assert_eq!(named, ["osp", "xcap_server, xcap_client", "ims_qos", "ims_isc"], "{summary}");
         assert!(summary.contains("osp: the SBC speaks no OSP: ask"));

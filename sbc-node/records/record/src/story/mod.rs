@@ -330,8 +330,8 @@ mod tests {
             describe(&record),
             "Call 8a3f5c0e9b1d2746, 2026-12-21 (UTC), node sbc1\n\n\
              Cause: No audio came from the caller in 2 min 2 s, at trunk pbx (10.0.0.20:5060).\n\
-             To do: Either that side sent none, or it was lost on the way. Check that firewalls let in \
-             the `ports` of the interface by UDP.\n\n\
+             To do: Either that side sent none, or it was lost on the way. Check that firewalls allow \
+             the interface's `ports` (UDP).\n\n\
              10:00:00.120  +4930111 called 0049301234, from trunk pbx (10.0.0.20:5060).\n\
              \x20             Route outbound took the call and sent it on as +49301234.\n\
              \x20             Tried trunk alpha: the name a.example does not resolve.\n\

@@ -303,7 +303,7 @@ mod tests {
             (
                 forwarding,
                 "The call to 0049301234 could not be forwarded. A route forbids calls to its new target \
-                 for the party that sent it on (route bar, sent on to +49900123).",
+                 for the party that forwarded it (route bar, sent on to +49900123).",
             ),
             (locked, "The call to 0049301234 is not allowed (user 201@a is locked)."),
         ] {
