@@ -132,7 +132,7 @@ impl Reports {
             is_confirmed: open.is_confirmed,
             awaits_probes: trunk.is_some_and(|trunk| {
                 // The holder of the floating address probes instead, and raises its own alarm.
-                let is_suspended = trunk.peer_health(0).is_some_and(|peer| peer.is_suspended());
+                let is_suspended = trunk.has_suspended_probes();
                 trunk.config.probe.is_some() && !is_suspended && awaits_probes(&trunk.status())
             }),
             registration: registration.map(|own| own.status().state),

@@ -525,6 +525,17 @@ impl Trunk {
         self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| h.is_usable()))
     }
 
+    /// Like [`is_up`](Self::is_up), without the peers that only another node can reach at present.
+    pub fn is_up_here(&self) -> bool {
+        let is_reachable = |peer: &Health| peer.is_usable() && !peer.is_suspended();
+        self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| is_reachable(h)))
+    }
+
+    /// Whether another node probes a peer in place of this one.
+    pub fn has_suspended_probes(&self) -> bool {
+        self.health.iter().any(|peer| peer.is_suspended())
+    }
+
     pub fn status(&self) -> TrunkStatus {
         TrunkStatus {
             name: self.config.name.clone(),

@@ -16,7 +16,7 @@ use super::dtmf::Stream;
 use super::encryption::{self, LegSdp};
 use super::in_dialog::{Negotiator, keep_declined};
 use super::media::Media;
-use super::passing::{NO_COMMON_CODEC, Refusal, Rewrite, Securities};
+use super::passing::{NO_ACCEPTABLE_MEDIA, NO_COMMON_CODEC, Refusal, Rewrite, Securities};
 use super::passing::{apply_codecs, not_acceptable};
 use super::streams::remote_of;
 use super::transfer::{audio_place, set_codecs};
@@ -168,7 +168,7 @@ impl Media {
             stream.is_running() && stream.kind == StreamKind::Audio && remote.is_none()
         };
         if self.streams.iter().zip(&remotes).any(loses) || !sdp.has_active_stream() {
-            return Err(not_acceptable("No Acceptable Media"));
+            return Err(NO_ACCEPTABLE_MEDIA);
         }
         fit_answer(&mut sdp, &asked);
         msrp::as_answer(&mut sdp, &asked);

@@ -6,7 +6,8 @@ use smallvec::SmallVec;
 use super::encryption::{self, LegSdp, OfferPath};
 use super::media::Media;
 use super::passing::{
-    Passing, Refusal, Rewrite, Role, Securities, apply_codecs, is_readable, not_acceptable,
+    NO_ACCEPTABLE_MEDIA, Passing, Refusal, Rewrite, Role, Securities, apply_codecs, is_readable,
+    not_acceptable,
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
@@ -142,7 +143,7 @@ impl Media {
         }
         let nothing_left = asked.contains(&true) && !sdp.has_active_stream();
         if nothing_left || self.loses_stream(sdp, &asked, &dispensable) {
-            return Err(refused.unwrap_or(not_acceptable("No Acceptable Media")));
+            return Err(refused.unwrap_or(NO_ACCEPTABLE_MEDIA));
         }
         self.open_session(cx)?;
         // The peer will answer for the address family that it was offered, whatever its

@@ -33,6 +33,14 @@ impl From<MediaError> for Refusal {
 }
 
 pub(super) const NO_COMMON_CODEC: Refusal = not_acceptable("No Common Codec");
+pub(super) const NO_ACCEPTABLE_MEDIA: Refusal = not_acceptable("No Acceptable Media");
+
+impl Refusal {
+    /// Whether the codec lists of a trunk can be the cause.
+    pub(crate) fn is_about_codecs(self) -> bool {
+        self == NO_COMMON_CODEC || self == NO_ACCEPTABLE_MEDIA
+    }
+}
 
 pub(crate) const fn not_acceptable(reason: &'static str) -> Refusal {
     Refusal { status: 488, reason, retry: false }

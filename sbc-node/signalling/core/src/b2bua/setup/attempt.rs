@@ -522,6 +522,7 @@ pub(crate) fn offer(
             failure.cause = Some(AttemptCause::Full(max_kbps.map(limit)));
         }
         if let Some(AttemptCause::Codec(why)) = &mut failure.cause
+            && refusal.is_about_codecs()
             && let Some(codecs) = codecs_in_conflict(invite, &b.trunk.config)
         {
             *why = codecs.into();

@@ -231,6 +231,19 @@ fn rfc8445_full_ice_works_with_full_and_lite_peers() {
 }
 
 #[test]
+fn the_cdr_blames_the_encryption_also_if_the_trunk_has_a_codec_list() {
+    let mut settings = Settings::new();
+    settings.pbx.media_security = Some(Sdes);
+    settings.one.codecs.allow = vec!["PCMA".into()];
+    let mut w = settings.begin();
+    w.a_invites(&sdp(SDP_A));
+    w.expect(Who::A, "488");
+    w.advance(std::time::Duration::from_secs(40));
+    let why = w.cdrs[0].attempts[0].failure();
+    assert_eq!(why.as_deref(), Some("the offer is not usable: SRTP With SDES Required"));
+}
+
+#[test]
 fn nothing_falls_back_to_plain_media() {
     let dtls = browser("actpass");
     for (setting, offer, reason) in [
