@@ -7,8 +7,8 @@ use rand::Rng;
 
 use crate::b2bua::{Env, Running, Transactions};
 use crate::contract::WallClock;
-use crate::net::Interface;
-use crate::routing::Routing;
+use crate::net::{Interface, Listener};
+use crate::routing::{Routing, Trunk};
 use crate::rules::Rules;
 
 pub(crate) struct OwnCx<'a> {
@@ -36,6 +36,13 @@ impl OwnCx<'_> {
             rules: &env.config.rules,
             script: &mut env.script,
         }
+    }
+
+    /// The listeners from which new requests to a trunk leave.
+    pub(super) fn listeners_of(&self, trunk: &Trunk) -> Vec<Listener> {
+        let interface = self.interfaces.get(usize::from(trunk.config.interface.0));
+        let listeners = interface.into_iter().flat_map(|interface| &interface.listeners);
+        listeners.filter(|listener| !listener.retired).cloned().collect()
     }
 
     /// A random time, to spread requests.

@@ -29,7 +29,7 @@ use crate::b2bua::routes_in;
 use crate::contract::{Duties, HeldRegistration, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
 use crate::invite_dialog::{CHALLENGES_MAX, ChallengeAnswer, answer_for};
-use crate::net::Target;
+use crate::net::{Listener, Target};
 use crate::registrar::expiry_of;
 use crate::routing::{Account, RegisterConfig, Registration, RegistrationState, Trunk};
 use crate::servers::{Precedence, Server};
@@ -110,6 +110,8 @@ struct RegisteredContact {
 struct Entry {
     trunk: Arc<Trunk>,
     config: RegisterConfig,
+    /// The addresses of the trunk's interface, from which the Contact is made.
+    listeners: Vec<Listener>,
     shared: Arc<Registration>,
     phase: Phase,
     leaving: Leaving,
@@ -356,6 +358,7 @@ impl Registrant {
         let index = self.entries.insert(Entry {
             trunk: trunk.clone(),
             config: config.clone(),
+            listeners: cx.listeners_of(trunk),
             shared: shared.clone(),
             phase: Phase::Standby,
             leaving: Leaving::No,
@@ -391,7 +394,9 @@ impl Registrant {
         let Some(entry) = self.entries.get_mut(index) else { return };
         let old = &entry.trunk.config;
         let new = &trunk.config;
+        let listeners = cx.listeners_of(trunk);
         let same = entry.config == *config
+            && entry.listeners == listeners
             && old.credentials == new.credentials
             && old.dialect.contact_host == new.dialect.contact_host
             && (old.interface, &old.peers) == (new.interface, &new.peers);
@@ -401,6 +406,7 @@ impl Registrant {
             return;
         }
         entry.config = config.clone();
+        entry.listeners = listeners;
         entry.expires_s = seconds(config.expires);
         entry.peer = 0;
         entry.silent = 0;

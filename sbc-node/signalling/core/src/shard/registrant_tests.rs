@@ -454,6 +454,18 @@ fn a_changed_contact_replaces_the_old_one_and_what_is_the_same_stays() {
 }
 
 #[test]
+fn a_reload_that_changes_the_advertised_address_registers_the_new_contact_at_once() {
+    let mut b = Bench::new(config(), true, ok(3600));
+    b.run_for(MINUTE);
+    b.interfaces[0].listeners.iter_mut().for_each(|listener| listener.advertise_port = 5090);
+    b.reload(vec![config()]);
+    b.run_for(MINUTE);
+    assert_eq!(b.contact(1), "<sip:4930123@198.51.100.9:5090>;expires=3600");
+    assert_eq!(b.contact(2), "<sip:4930123@198.51.100.9:5080>;expires=0");
+    assert_eq!(b.asked.len(), 3);
+}
+
+#[test]
 fn a_reload_adds_accounts_beside_those_that_are_there() {
     let mut b = Bench::new(config(), true, ok(3600));
     b.run_for(MINUTE);
