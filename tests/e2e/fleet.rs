@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::fleet::{CALLER, FRONT, Fleet, Shape, TRUNKS};
-use sbc_tests::node::Node;
 use sbc_tests::sipp::{Callers, Sipp};
 use sbc_tests::three::LONG;
 use sbc_tests::{can_make_namespaces, wait_for};
@@ -86,15 +85,7 @@ fn cells_see_the_real_trunks_and_phones_behind_their_front() {
     ann.quit();
     ann.assert_heard(1_000.0, 0.5);
     bob.assert_heard(440.0, 0.5);
-    fleet.clusters[1..].iter().flatten().for_each(assert_seals_were_valid);
-}
-
-/// The reason `replayed` is no fault here. A sender that has stalled passes on a message and its
-/// retransmission within one millisecond, so both get the same seal, and the copy is dropped.
-fn assert_seals_were_valid(node: &Node) {
-    for reason in ["missing", "key", "time", "claim"] {
-        assert_eq!(node.metric("sbc_fleet_dropped_datagrams", reason), 0, "{reason}");
-    }
+    assert_eq!(fleet.of_cells("sbc_fleet_dropped_datagrams"), 0);
 }
 
 mod clusters {
@@ -146,7 +137,7 @@ mod clusters {
             wait_for("each node of the front to see the cells", LONG, || {
                 (node.metric("sbc_trunk_up", "cell:") == 2).then_some(())
             });
-            assert_seals_were_valid(node);
+            assert_eq!(node.metric("sbc_fleet_dropped_datagrams", ""), 0);
         }
         fleet.kill_holder(FRONT);
         fleet.holder(FRONT);

@@ -291,6 +291,11 @@ listen = "udp://{address}:5090"
         self.clusters[cluster].iter().filter_map(of).sum()
     }
 
+    /// The sum of a metric over the running nodes of all cells.
+    pub fn of_cells(&self, metric: &str) -> u64 {
+        self.clusters[1..].iter().flatten().map(|node| node.metric(metric, "")).sum()
+    }
+
     pub fn callee(&self, scenario: &str, args: &str) -> Sipp {
         let (ns, args) = (self.net.ns("in"), format!("-i 10.1.0.20 -mi 10.1.0.20 -p 5060 {args}"));
         let sipp = Sipp::start(&ns, self.dir.path(), "callee", scenario, &args);

@@ -1,15 +1,22 @@
 //! The seal of a datagram between front and cell: one header, directly after the first line.
 //!
 //! ```text
-//! Fleet-Seal: MAC UNIX-MS [INTERFACE TRANSPORT ADDRESS DOMAIN [CELL [NAME]]]
+//! Fleet-Seal: MAC UNIX-MS [INTERFACE TRANSPORT ADDRESS DOMAIN [CELL [NAME]]] SERIAL
 //! ```
 //!
 //! The words in brackets are the claim: the peer from which a request has come, or to which it shall go. The MAC
 //! covers all other bytes of the datagram, and the address of its receiver. So a seal fits no other
 //! message and no other node, and [`Replays`] refuses its second use. Later releases may add words.
+//!
+//! The serial number makes two seals of one message differ even within one millisecond, as when a stalled
+//! sender passes on a request and its retransmission together. Its bits are written as spaces (0) and tabs
+//! (1): earlier releases would read another word as part of the claim, but they skip white space. The
+//! receiver never decodes the number, and accepts a seal without one.
 
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -83,7 +90,11 @@ pub struct Opened<'a> {
 
 /// The fleet's keys. The first one seals, and all of them open.
 #[derive(Clone)]
-pub struct Keys(Vec<hmac::Key>);
+pub struct Keys {
+    keys: Vec<hmac::Key>,
+    /// The serial number of the next seal, shared by all shards. It wraps, but not within a millisecond.
+    next_serial: Arc<AtomicU16>,
+}
 
 impl fmt::Debug for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -94,7 +105,7 @@ impl fmt::Debug for Keys {
 impl Keys {
     pub fn new<'a>(secrets: impl IntoIterator<Item = &'a str>) -> Keys {
         let key = |secret: &str| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        Keys(secrets.into_iter().map(key).collect())
+        Keys { keys: secrets.into_iter().map(key).collect(), next_serial: Arc::default() }
     }
 
     /// The message with a seal for the socket `to`; `None` if it has no first line.
@@ -112,8 +123,10 @@ impl Keys {
                 .ok()?;
             words.extend([cell, name].into_iter().map_while(|word| word).flat_map(|it| [" ", it]));
         }
+        let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
+        words.extend((0..u16::BITS).map(|bit| if serial & (1 << bit) == 0 { ' ' } else { '\t' }));
         words.push_str("\r\n");
-        let mac = mac(self.0.first()?, to, [first, words.as_bytes(), rest]);
+        let mac = mac(self.keys.first()?, to, [first, words.as_bytes(), rest]);
         let mac = format!("{mac:0MAC_DIGITS$x}");
         Some([first, HEADER, mac.as_bytes(), words.as_bytes(), rest].concat().into())
     }
@@ -129,7 +142,7 @@ impl Keys {
         unix_ms: u64,
     ) -> Result<Opened<'a>, SealFault> {
         let Parts { first, said, words, rest } = Parts::of(data).ok_or(SealFault::Missing)?;
-        if !self.0.iter().any(|key| mac(key, at, [first, words.as_bytes(), rest]) == said) {
+        if !self.keys.iter().any(|key| mac(key, at, [first, words.as_bytes(), rest]) == said) {
             return Err(SealFault::Key);
         }
         let mut words = words.split_ascii_whitespace();
@@ -266,6 +279,41 @@ mod tests {
         for seconds in [0, 29, 30] {
             assert!(!replays.is_new(start + Duration::from_secs(seconds), &opened));
         }
+    }
+
+    #[test]
+    fn copies_that_two_shards_seal_in_one_millisecond_are_not_replays() {
+        let keys = Keys::new(["old"]);
+        let shards = [keys.clone(), keys.clone()];
+        let (mut replays, now) = (Replays::default(), Instant::now());
+        for shard in shards.iter().cycle().take(1_000) {
+            let sealed = shard.seal(MESSAGE, Some(claim()), cell(), NOW_MS).unwrap();
+            let opened = keys.open(&sealed, cell(), NOW_MS).unwrap();
+            assert!(replays.is_new(now, &opened));
+            assert!(!replays.is_new(now, &opened));
+        }
+    }
+
+    #[test]
+    fn the_serial_number_adds_no_word_for_earlier_releases_to_misread() {
+        let keys = Keys::new(["old"]);
+        for _ in 0..4 {
+            let sealed = keys.seal(MESSAGE, None, cell(), NOW_MS).unwrap();
+            let words = Parts::of(&sealed).unwrap().words;
+            assert_eq!(words.split_ascii_whitespace().collect::<Vec<_>>(), ["1800000000000"]);
+        }
+    }
+
+    #[test]
+    fn a_seal_without_a_serial_number_opens() {
+        let keys = Keys::new(["old"]);
+        let (first, rest) = split_line(MESSAGE).unwrap();
+        let words = " 1800000000000 outside udp 192.0.2.1:5060 0\r\n".as_bytes();
+        let digits = format!("{:032x}", mac(&keys.keys[0], cell(), [first, words, rest]));
+        let sealed = [first, HEADER, digits.as_bytes(), words, rest].concat();
+        let opened = keys.open(&sealed, cell(), NOW_MS).unwrap();
+        assert_eq!(&*opened.message, MESSAGE);
+        assert_eq!(opened.claim.unwrap().interface, "outside");
     }
 
     proptest! {
