@@ -7,7 +7,7 @@ use std::time::Instant;
 use hashbrown::HashMap;
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::net::{Interface, Mode};
-use sbc_core::registrar::{KnownUsers, is_public_number};
+use sbc_core::registrar::{KnownUsers, Users, is_public_number};
 use sbc_core::routing::{
     Field, GroupConfig, Hop, Peer, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
     Schedule, UserMatch,
@@ -183,6 +183,13 @@ fn target(names: &PeerNames, hop: Hop, mut notes: Vec<String>) -> pb::RouteTarge
     }
 }
 
+/// A sentence about a trunk whose `from-user` replaces the caller in From.
+fn describe_from_user(hop: &Hop) -> Option<String> {
+    let config = &hop.trunk.config;
+    let user = config.own_user(config.dialect.from_user.as_ref()?, &hop.numbers.from);
+    (user != hop.numbers.from).then(|| format!("from-user puts {user} in From instead"))
+}
+
 /// The party whose call `route explain` follows.
 #[derive(Default)]
 struct Sender {
@@ -245,6 +252,12 @@ impl Sender {
     }
 }
 
+/// The `caller-id` of a configured user, who is named by login, address of record or alias.
+fn caller_id_of<'a>(users: &'a Users, name: &str) -> Option<&'a str> {
+    let user = users.get(name).or_else(|| users.owner(users.resolve(name)))?;
+    user.caller_id.as_deref()
+}
+
 /// Whether a host is an advertised address, an advertised name or an alias of an interface.
 fn has_name(interface: &Interface, host: &str) -> bool {
     let advertised = interface.listeners.iter().map(|listener| &listener.advertise_host);
@@ -276,6 +289,13 @@ async fn explain(
     };
     let own_tenant = tenant.as_deref().filter(|_| trunk.config.users).or(bot_tenant);
     let is_served = registrar.is_some_and(|registrar| registrar.policy.serves(host));
+    // Routing presents the caller ID and translates it, as it does for a call. A proxy keeps From.
+    let caller_id = match (registrar, &user) {
+        (Some(registrar), Some(user)) if trunk.config.mode == Mode::B2bua => {
+            caller_id_of(&registrar.users, user.aor())
+        }
+        _ => None,
+    };
     let query = RouteQuery {
         known_users: registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users }),
         method: method.as_ref(),
@@ -285,6 +305,7 @@ async fn explain(
         ruri_user: if method == Some(Method::Register) { "" } else { called },
         from_user: user.as_ref().map_or(caller, UserId::name),
         from_host: caller_host,
+        caller_id,
         ruri_host: own_tenant.filter(|_| !is_served).unwrap_or(host),
         user: user.as_ref(),
         tenant: own_tenant,
@@ -306,7 +327,11 @@ async fn explain(
         }
         let registrar = running.core.registrar.as_ref().filter(|_| hop.trunk.config.users);
         let notes = registrar.map(|own| callee::notes(own, table, &query, &hop.numbers.ruri));
-        target(&running.config.peer_names, hop, notes.unwrap_or_default())
+        let mut notes = notes.unwrap_or_default();
+        if trunk.config.mode == Mode::B2bua {
+            notes.extend(describe_from_user(&hop));
+        }
+        target(&running.config.peer_names, hop, notes)
     };
     Ok(pb::ExplainRouteReply {
         steps: remark.into_iter().chain(explanation.steps).collect(),
@@ -319,7 +344,22 @@ async fn explain(
 
 #[cfg(test)]
 mod tests {
+    use sbc_core::registrar::User;
+
     use super::*;
+
+    #[test]
+    fn a_caller_id_is_found_by_login_address_and_alias() {
+        let mut users = Users::default();
+        let caller_id = Some("+4930555000".into());
+        let aors = vec!["101@a.example".into()];
+        assert!(users.insert("101", User { aors, caller_id, ..User::default() }));
+        assert!(users.alias("desk@a.example", "101@a.example"));
+        for name in ["101", "101@a.example", "desk@a.example"] {
+            assert_eq!(caller_id_of(&users, name), Some("+4930555000"), "{name}");
+        }
+        assert_eq!(caller_id_of(&users, "102"), None);
+    }
 
     #[test]
     fn a_route_names_its_conditions_by_their_keys_with_the_values_that_fit_first() {
