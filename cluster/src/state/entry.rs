@@ -47,10 +47,25 @@ pub(crate) struct UnsupportedVersion {
 
 /// The place of a command in its session.
 #[derive(Clone, Copy)]
-struct Place {
-    seq: u64,
+pub(crate) struct Place {
+    pub(crate) seq: u64,
     /// The command that must have been applied before it.
-    prev: u64,
+    pub(crate) prev: u64,
+}
+
+impl Place {
+    /// Whether a command that was proposed in `boot` advances `session`, which is a boot and its last
+    /// sequence number. False for a duplicate, and for a command whose predecessor was not applied: the
+    /// predecessor was lost, and both will be sent again.
+    pub(crate) fn is_next(self, boot: u64, session: (u64, u64)) -> bool {
+        let (session_boot, session_seq) = session;
+        let last = match boot.cmp(&session_boot) {
+            Ordering::Less => return false,
+            Ordering::Equal => session_seq,
+            Ordering::Greater => 0,
+        };
+        self.seq > last && self.prev <= last
+    }
 }
 
 /// The version of a log entry; `None` unless it holds a command.
@@ -120,7 +135,7 @@ impl Tables {
             outcome: None,
             effects: Vec::new(),
         };
-        if has_session && !self.is_next(writer, place) {
+        if has_session && !place.is_next(writer.boot, self.session_of(writer.node)) {
             return applied;
         }
         if let Ok(Op::PatchDialog(patch)) = &op
@@ -140,18 +155,6 @@ impl Tables {
         debug_assert!(!(keeps_owners && applied.effects.iter().any(Effect::changes_owners)));
         applied.outcome = Some(result.unwrap_or_else(CommandResult::Rejected));
         applied
-    }
-
-    /// False for a duplicate, and for a command whose predecessor was not applied: the predecessor was
-    /// lost, and both will be sent again.
-    fn is_next(&self, writer: Writer, place: Place) -> bool {
-        let (boot, seq) = self.session_of(writer.node);
-        let last = match writer.boot.cmp(&boot) {
-            Ordering::Less => return false,
-            Ordering::Equal => seq,
-            Ordering::Greater => 0,
-        };
-        place.seq > last && place.prev <= last
     }
 
     fn advance_session(&mut self, origin: Origin, effects: &mut Vec<Effect>) {

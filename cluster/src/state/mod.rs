@@ -54,7 +54,9 @@ pub(crate) use digest::Hasher;
 #[cfg(test)]
 pub(crate) use digest::spread;
 pub(crate) use eligibility::{Conditions, is_drain_mark};
-pub(crate) use entry::{Applied, Origin, UnsupportedVersion, format_of_entry, may_change_owners};
+pub(crate) use entry::{
+    Applied, Origin, Place, UnsupportedVersion, format_of_entry, may_change_owners,
+};
 pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
 pub use outages::{Correction, Outages};
 pub(crate) use outages::{GAP_MIN_MS, SAME_WITHIN_MS, offset_of};

@@ -17,7 +17,7 @@ use sbc_proto::cluster::v1 as pb;
 
 use super::RESEND;
 use crate::raft_node::RaftNode;
-use crate::state::Tables;
+use crate::state::{Place, Tables};
 use crate::types::NodeId;
 
 /// The sessions as they will be when the log is applied up to `scanned`.
@@ -47,10 +47,9 @@ impl SessionForecast {
         if proposal.boot == *boot && end <= *last {
             return false;
         }
-        // As in the tables, a proposal whose predecessor is missing does not advance its session.
-        let continues = proposal.boot == *boot && proposal.prev <= *last;
-        let restarts = proposal.boot > *boot && proposal.prev == 0;
-        if continues || restarts {
+        // The commands of a batch follow each other without a gap, so the batch counts as one command.
+        let place = Place { seq: end, prev: proposal.prev };
+        if place.is_next(proposal.boot, (*boot, *last)) {
             (*boot, *last) = (proposal.boot, end);
         }
         true
