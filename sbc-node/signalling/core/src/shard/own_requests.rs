@@ -24,7 +24,7 @@ pub(crate) struct OwnCx<'a> {
     pub(crate) script: &'a mut Running,
 }
 
-impl OwnCx<'_> {
+impl<'a> OwnCx<'a> {
     pub(super) fn new(env: &mut Env, now: Instant) -> OwnCx<'_> {
         OwnCx {
             now,
@@ -38,9 +38,14 @@ impl OwnCx<'_> {
         }
     }
 
+    /// The interface by which a trunk is reached.
+    pub(super) fn interface_of(&self, trunk: &Trunk) -> Option<&'a Interface> {
+        self.interfaces.get(usize::from(trunk.config.interface.0))
+    }
+
     /// The listeners from which new requests to a trunk leave.
     pub(super) fn listeners_of(&self, trunk: &Trunk) -> Vec<Listener> {
-        let interface = self.interfaces.get(usize::from(trunk.config.interface.0));
+        let interface = self.interface_of(trunk);
         let listeners = interface.into_iter().flat_map(|interface| &interface.listeners);
         listeners.filter(|listener| !listener.retired).cloned().collect()
     }

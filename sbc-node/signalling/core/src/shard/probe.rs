@@ -102,7 +102,7 @@ const SERVERS_MAX: usize = 8;
 /// Whether a probe needs a connection from a floating address that another node holds. That node passes
 /// on the responses to datagrams, but it cannot do so for a connection.
 fn needs_address_of_other_node(cx: &OwnCx<'_>, trunk: &Trunk, target: &Target) -> bool {
-    let Some(interface) = cx.interfaces.get(usize::from(trunk.config.interface.0)) else {
+    let Some(interface) = cx.interface_of(trunk) else {
         return false;
     };
     target.transport.is_reliable()
@@ -364,7 +364,7 @@ impl Prober {
         let (trunk, peer) = self.trunk(index)?;
         let peer = trunk.config.peers.get(peer)?;
         let interface = trunk.config.interface;
-        let listener = cx.interfaces.get(usize::from(interface.0))?.listener_for(&target)?;
+        let listener = cx.interface_of(&trunk)?.listener_for(&target)?;
         let branch = cx.txn.ids().branch(self.hint);
         let tag = cx.txn.ids().tag(self.hint);
         let call_id = cx.txn.ids().call_id(self.hint);

@@ -365,10 +365,13 @@ fn a_standby_does_not_count_a_peer_as_down_to_which_only_the_holder_can_connect(
     b.run_for(Duration::from_secs(60));
     assert_eq!((b.health("one"), b.asked.len()), (PeerHealth::Unknown, 0));
     let trunk = b.routing.table().trunk_by_name("one").expect("known").clone();
-    assert!(trunk.is_up() && !trunk.is_up_here(), "the alert must depend on the holder alone");
+    assert!(
+        trunk.is_up() && !trunk.is_reachable_from_this_node(),
+        "the alert must depend on the holder alone"
+    );
 
     b.answers = vec![(b.targets[0], 200)];
     b.interfaces[0].elsewhere.set(Vec::new());
     b.run_for(Duration::from_secs(3));
-    assert_eq!((b.health("one"), trunk.is_up_here()), (PeerHealth::Up, true));
+    assert_eq!((b.health("one"), trunk.is_reachable_from_this_node()), (PeerHealth::Up, true));
 }

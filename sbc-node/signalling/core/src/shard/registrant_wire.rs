@@ -23,7 +23,7 @@ impl Registrant {
         let cnonce = format!("{:016x}", cx.txn.ids().rng().next_u64());
         let entry = self.entries.get_mut(index)?;
         let interface = entry.trunk.config.interface;
-        let listener = cx.interfaces.get(usize::from(interface.0))?.listener_for(&target)?;
+        let listener = cx.interface_of(&entry.trunk)?.listener_for(&target)?;
         let branch = cx.txn.ids().branch(self.hint);
         let tag = cx.txn.ids().tag(self.hint);
         let uri = format!("sip:{}", entry.config.registrar);
@@ -68,8 +68,7 @@ impl Registrant {
         target: &Target,
     ) -> Option<Box<str>> {
         let Entry { trunk, config, .. } = self.entries.get(index)?;
-        let interface = usize::from(trunk.config.interface.0);
-        let listener = cx.interfaces.get(interface)?.listener_for(target)?;
+        let listener = cx.interface_of(trunk)?.listener_for(target)?;
         let host = contact_host(&trunk.config, listener);
         let port = listener.advertise_port;
         let user = &config.contact_user;

@@ -39,7 +39,7 @@ pub fn trunk(trunk: &Trunk, out: &mut Vec<Sample>) {
         /// Calls of a trunk, both directions.
         gauge "sbc_trunk_calls" {trunk: trunk.name()} = trunk.calls();
         /// Whether a trunk takes calls.
-        gauge "sbc_trunk_up" {trunk: trunk.name()} = trunk.is_up_here();
+        gauge "sbc_trunk_up" {trunk: trunk.name()} = trunk.is_reachable_from_this_node();
     }
     registrations(trunk, out);
 }

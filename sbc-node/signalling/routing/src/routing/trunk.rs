@@ -522,13 +522,16 @@ impl Trunk {
     /// Whether the trunk is enabled and not all of its peers are down. One without peers only
     /// sends calls, or leads to registered phones.
     pub fn is_up(&self) -> bool {
-        self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| h.is_usable()))
+        self.is_up_by(Health::is_usable)
     }
 
     /// Like [`is_up`](Self::is_up), without the peers that only another node can reach at present.
-    pub fn is_up_here(&self) -> bool {
-        let is_reachable = |peer: &Health| peer.is_usable() && !peer.is_suspended();
-        self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| is_reachable(h)))
+    pub fn is_reachable_from_this_node(&self) -> bool {
+        self.is_up_by(|peer| peer.is_usable() && !peer.is_suspended())
+    }
+
+    fn is_up_by(&self, is_peer_up: impl Fn(&Health) -> bool) -> bool {
+        self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| is_peer_up(h)))
     }
 
     /// Whether another node probes a peer in place of this one.
