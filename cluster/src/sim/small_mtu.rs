@@ -143,13 +143,20 @@ fn the_holder_keeps_its_address_if_nobody_can_commit() {
     }
 }
 
-#[test]
-fn a_follower_stops_repeating_its_writes_to_a_leader_that_cannot_commit() {
+/// A cluster, its leader and a follower. Large packets pass only from that follower to the leader, so the
+/// leader appends the follower's large writes but cannot replicate them.
+fn leader_that_cannot_commit() -> (World, NodeId, NodeId) {
     let mut world = World::calm(2, 3);
     let (_, leader) = world.settle(true).expect("settles");
     let follower = world.ids().into_iter().find(|id| *id != leader).expect("a follower");
     world.ids().into_iter().for_each(|id| world.narrow_links_of(id));
     world.narrow_links.remove(&(follower, leader));
+    (world, leader, follower)
+}
+
+#[test]
+fn a_follower_stops_repeating_its_writes_to_a_leader_that_cannot_commit() {
+    let (mut world, leader, follower) = leader_that_cannot_commit();
     world.write_large(follower).expect("invariants");
     let resent =
         |world: &World| world.hosts[&follower].core.as_ref().expect("it runs").counters().resent;
@@ -167,11 +174,7 @@ fn a_follower_stops_repeating_its_writes_to_a_leader_that_cannot_commit() {
 
 #[test]
 fn a_leader_that_cannot_commit_appends_a_repeated_write_only_once() {
-    let mut world = World::calm(2, 3);
-    let (_, leader) = world.settle(true).expect("settles");
-    let follower = world.ids().into_iter().find(|id| *id != leader).expect("a follower");
-    world.ids().into_iter().for_each(|id| world.narrow_links_of(id));
-    world.narrow_links.remove(&(follower, leader));
+    let (mut world, leader, follower) = leader_that_cannot_commit();
     let core = |world: &World, id| {
         let core = world.hosts[&id].core.as_ref().expect("it runs");
         (core.sizes().0, core.counters().resent)

@@ -35,8 +35,9 @@ use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
-/// A wait for a commit that outlasts the lease of a node that is cut off. It is for requests that get no
-/// response meanwhile, because a proxy may give those up after 5 s.
+/// The time that a request waits for a commit while we send no response to it. It is longer than the lease,
+/// so a node that is cut off from the cluster loses its addresses before the wait ends. It is shorter than
+/// 5 s, after which a proxy may give up on a request that has no response.
 pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(4);
 /// The wait for a commit before a change is confirmed at floating addresses. It also outlasts the lease of
 /// a node whose links lose large packets, which is up to 7 s.
@@ -70,7 +71,8 @@ pub(crate) fn patient_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
     Some(if has_floating_address(call) { usual.max(FLOATING_WAIT) } else { usual })
 }
 
-/// Writes the call. The wait may outlast the lease, so no peer may depend on a response from this very node.
+/// Replicates the call and starts waiting for the commit. This node may lose its addresses during the wait,
+/// so do not use this function to delay a response that only this node can send.
 pub(super) fn write(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
     write_waiting(call, cx, FLOATING_WAIT)
 }
