@@ -301,11 +301,21 @@ impl Media<'_> {
         self.push_attribute("fmtp", &format!("{payload_type} 0-15"));
     }
 
-    /// Removes a format with its attributes.
+    /// Removes a format with its attributes, and all formats that depend on it, such as its RED and
+    /// RTX formats.
     pub fn remove_format(&mut self, payload_type: u8) {
-        let text = payload_type.to_string();
-        self.lines.retain(|line| format_of(line) != Some(&*text));
-        self.formats.retain(|format| *format != text);
+        let mut pending = vec![payload_type];
+        while let Some(removed) = pending.pop() {
+            let text = removed.to_string();
+            self.lines.retain(|line| format_of(line) != Some(&*text));
+            self.formats.retain(|format| format.parse() != Ok(removed));
+            let remaining = self.formats().filter_map(|format| format.parse::<u8>().ok());
+            for dependent in remaining {
+                if !pending.contains(&dependent) && self.referenced(dependent).contains(&removed) {
+                    pending.push(dependent);
+                }
+            }
+        }
     }
 
     /// A codec of this stream with its parameters.
@@ -386,14 +396,14 @@ impl Media<'_> {
         if !keep.iter().any(|(_, pt)| carries(*pt)) {
             return false;
         }
-        // The retransmission format of a removed codec is removed with it (RFC 4588 §8.6).
-        let gone = |pt: u8| !keep.iter().any(|(_, kept)| *kept == pt);
-        let orphans: Vec<u8> = keep
-            .iter()
-            .map(|(_, pt)| *pt)
-            .filter(|pt| self.associated(*pt).is_some_and(gone))
-            .collect();
-        keep.retain(|(_, pt)| !orphans.contains(pt));
+        // A format is removed with each format that it refers to. This repeats for chains, such as
+        // RTX of RED of Opus.
+        loop {
+            let is_gone = |pt: &u8| !keep.iter().any(|(_, kept)| kept == pt);
+            let orphan = keep.iter().position(|(_, pt)| self.referenced(*pt).iter().any(is_gone));
+            let Some(orphan) = orphan else { break };
+            keep.remove(orphan);
+        }
         keep.sort_by_key(|(rank, _)| *rank);
         let keeps = |pt: &str| pt.parse().is_ok_and(|pt: u8| keep.iter().any(|(_, k)| *k == pt));
         self.lines.retain(|line| format_of(line).is_none_or(|pt| pt == "*" || keeps(pt)));
@@ -401,10 +411,21 @@ impl Media<'_> {
         true
     }
 
-    /// The payload type in `apt=`: the codec that a retransmission format belongs to.
-    fn associated(&self, payload: u8) -> Option<u8> {
-        let mut parameters = self.format_attribute("fmtp", payload)?.split(';');
-        parameters.find_map(|p| p.trim().strip_prefix("apt="))?.trim().parse().ok()
+    /// The payload types that a format depends on: the encodings of RED (RFC 2198 §5), or the `apt`
+    /// of RTX (RFC 4588 §8.6). FEC formats protect the whole stream, and name none.
+    fn referenced(&self, payload: u8) -> SmallVec<[u8; 2]> {
+        let Some(parameters) = self.format_attribute("fmtp", payload) else {
+            return SmallVec::new();
+        };
+        if self.codec(payload).is_called("red") {
+            return parameters.split('/').filter_map(|pt| pt.trim().parse::<u8>().ok()).collect();
+        }
+        parameters
+            .split(';')
+            .filter_map(|parameter| parameter.split_once('='))
+            .filter(|(name, _)| name.trim().eq_ignore_ascii_case("apt"))
+            .filter_map(|(_, pt)| pt.trim().parse::<u8>().ok())
+            .collect()
     }
 }
 
@@ -445,6 +466,29 @@ mod tests {
         let wanted = "97 8 98\r\na=rtpmap:97 opus/48000/2\r\na=fmtp:97 x=96\r\n\
             a=rtpmap:98 opus/48000/2\r\na=fmtp:98 x=96\r\n";
         assert!(sdp.to_string().ends_with(wanted), "{sdp}");
+    }
+
+    const WITH_DEPENDENTS: &str = "v=0\r\no=- 1 1 IN IP4 192.0.2.1\r\ns=-\r\n\
+        c=IN IP4 192.0.2.1\r\nt=0 0\r\nm=audio 4000 RTP/AVP 64 63 111 8 65 66\r\n\
+        a=rtpmap:64 rtx/48000\r\na=fmtp:64 rtx-time=200; APT=63\r\n\
+        a=rtpmap:63 RED/48000/2\r\na=fmtp:63 111/111\r\na=rtpmap:111 opus/48000/2\r\n\
+        a=rtpmap:65 red/8000\r\na=fmtp:65 8/8\r\na=rtpmap:66 ulpfec/8000\r\n";
+    const WITHOUT_OPUS: &str = "RTP/AVP 8 65 66\r\n\
+        a=rtpmap:65 red/8000\r\na=fmtp:65 8/8\r\na=rtpmap:66 ulpfec/8000\r\n";
+
+    #[test]
+    fn rfc2198_5_a_removed_format_takes_the_formats_that_depend_on_it_along() {
+        let mut sdp = Sdp::parse(WITH_DEPENDENTS.as_bytes()).unwrap();
+        sdp.media_mut()[0].remove_format(111);
+        assert!(sdp.to_string().ends_with(WITHOUT_OPUS), "{sdp}");
+    }
+
+    #[test]
+    fn rfc4588_8_6_a_denied_codec_takes_the_formats_that_depend_on_it_along() {
+        let mut sdp = Sdp::parse(WITH_DEPENDENTS.as_bytes()).unwrap();
+        let policy = CodecFilter { deny: vec!["opus".into()], ..CodecFilter::default() };
+        assert!(sdp.filter_codecs(&policy));
+        assert!(sdp.to_string().ends_with(WITHOUT_OPUS), "{sdp}");
     }
 
     #[test]
