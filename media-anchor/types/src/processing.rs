@@ -257,7 +257,7 @@ pub enum DtmfUse {
 /// One DTMF digit. `Debug` does not show it, as it may be part of a PIN.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digit {
-    /// The event code of RFC 4733 §3.2, from 0 to 15.
+    /// The event code of RFC 4733 §3.2, from 0 to 15, or [`Digit::FLASH`].
     pub code: u8,
     pub duration_ms: u16,
 }
@@ -265,6 +265,15 @@ pub struct Digit {
 impl Digit {
     /// The DTMF digits in the order of their codes.
     const KEYS: &[u8; 16] = b"0123456789*#ABCD";
+
+    /// The event code of a hook flash (RFC 2833 §3.10). It is relayed like a digit, but has no tone,
+    /// and applications do not receive it.
+    pub const FLASH: u8 = 16;
+
+    /// Whether this is a hook flash instead of a key.
+    pub fn is_flash(self) -> bool {
+        self.code == Digit::FLASH
+    }
 
     /// The DTMF digit `key`; `None` if there is no such digit.
     pub fn new(key: char, duration_ms: u16) -> Option<Digit> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use media_types::Digit;
 
-use super::keypad::{CODE_MAX, DtmfEvent, END, SEGMENT_TICKS};
+use super::keypad::{DtmfEvent, END, SEGMENT_TICKS};
 use crate::packet::{Header, PayloadError, ticks_after};
 
 /// A digit is up when no packet has reported it for this long. Senders report every 20 to 50 ms.
@@ -128,7 +128,7 @@ impl EventReader {
         EventReader { taken_over_at: Some(now), ..EventReader::new(clock_hz) }
     }
 
-    /// Reads a packet. Events that are not digits are ignored.
+    /// Reads a packet. Events other than digits and the hook flash are ignored.
     pub fn read(
         &mut self,
         now: Instant,
@@ -145,7 +145,7 @@ impl EventReader {
             let ticks = u32::from(u16::from_be_bytes([high, low]));
             let end = flags & END != 0;
             let is_filler = index > 0 && ticks == 0;
-            if code <= CODE_MAX && !is_filler {
+            if code <= Digit::FLASH && !is_filler {
                 self.report(now, Report { header, code, end, ticks }, &mut out);
             }
             if !end {

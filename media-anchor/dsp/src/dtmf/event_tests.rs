@@ -204,10 +204,21 @@ fn a_digit_that_was_down_before_a_takeover_is_not_reported_again() {
 }
 
 #[test]
-fn events_that_are_not_digits_are_ignored() {
-    let flash = Sent { at_ms: 0, marker: true, timestamp: 0, payload: vec![16, 0x80, 1, 0] };
-    assert_eq!(read(PHONE, &[flash]), []);
-    assert!(!DtmfWriter::events(PHONE).press(Instant::now(), Digit { code: 16, duration_ms: 80 }));
+fn events_other_than_digits_and_the_hook_flash_are_ignored() {
+    let other = Sent { at_ms: 0, marker: true, timestamp: 0, payload: vec![17, 0x80, 1, 0] };
+    assert_eq!(read(PHONE, &[other]), []);
+    assert!(!DtmfWriter::events(PHONE).press(Instant::now(), Digit { code: 17, duration_ms: 80 }));
+}
+
+#[test]
+fn a_hook_flash_is_an_event_but_never_a_tone() {
+    let flash = Digit { code: Digit::FLASH, duration_ms: 200 };
+    assert_eq!(read(PHONE, &events(PHONE, &[flash])), [flash]);
+    let format = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
+    let mut tones = DtmfWriter::tones(format, 20);
+    assert!(!tones.press(Instant::now(), flash));
+    assert!(!tones.follow(Instant::now(), DtmfEvent::Down(flash)));
+    assert!(!tones.is_busy());
 }
 
 #[test]

@@ -104,8 +104,8 @@ impl DtmfWriter {
         }
     }
 
-    /// Queues a whole digit, of 60 ms to 10 s. Returns `false` if 32 digits wait, or it is not a
-    /// digit.
+    /// Queues a whole digit, of 60 ms to 10 s. Returns `false` if 32 digits wait, or this form
+    /// cannot carry it: a hook flash has no tone.
     pub fn press(&mut self, now: Instant, digit: Digit) -> bool {
         self.queue(now, digit.code, Some(digit.duration_ms.into()))
     }
@@ -176,7 +176,11 @@ impl DtmfWriter {
     }
 
     fn queue(&mut self, now: Instant, code: u8, duration_ms: Option<u32>) -> bool {
-        if self.queue.len() == QUEUE_MAX || code > CODE_MAX {
+        let code_max = match self.form {
+            Form::Events(_) => Digit::FLASH,
+            Form::Tones { .. } => CODE_MAX,
+        };
+        if self.queue.len() == QUEUE_MAX || code > code_max {
             return false;
         }
         let lead_in = match &self.form {

@@ -37,6 +37,10 @@ struct Presses {
 
 impl Presses {
     fn note(&mut self, now: Instant, form: Form, event: DtmfEvent) {
+        let (DtmfEvent::Down(key) | DtmfEvent::Up(key)) = event;
+        if key.is_flash() {
+            return;
+        }
         let form = form as usize;
         match event {
             DtmfEvent::Down(digit) => self.is_copy[form] = !self.press(now, form, digit.code),

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use media_types::{AmrBand, AmrFormat, AudioCodec, EventFormat};
+use media_types::{AmrBand, AmrFormat, AudioCodec, Digit, EventFormat};
 use smallvec::SmallVec;
 
 use super::line::Line;
@@ -293,12 +293,32 @@ impl Media<'_> {
         self.codecs().iter().find(|codec| !codec.is_auxiliary()).map(|codec| codec.clock_hz)
     }
 
-    /// Adds a telephone-event format.
+    /// Adds a telephone-event format for the DTMF digits and the hook flash.
     pub fn add_events(&mut self, format: EventFormat) {
+        self.add_event_range(format, "0-16");
+    }
+
+    /// Adds a telephone-event format to an answer. It lists the hook flash only if `offer` does.
+    pub fn add_answered_events(&mut self, format: EventFormat, offer: &Media<'_>) {
+        self.add_event_range(format, if offer.lists_flash() { "0-16" } else { "0-15" });
+    }
+
+    fn add_event_range(&mut self, format: EventFormat, range: &str) {
         let EventFormat { payload_type, clock_hz } = format;
         self.formats.push(Cow::Owned(payload_type.to_string()));
         self.push_attribute("rtpmap", &format!("{payload_type} telephone-event/{clock_hz}"));
-        self.push_attribute("fmtp", &format!("{payload_type} 0-15"));
+        self.push_attribute("fmtp", &format!("{payload_type} {range}"));
+    }
+
+    /// Whether a list of events, such as `0-11,16`, includes the hook flash (RFC 4733 §2.4.1).
+    fn lists_flash(&self) -> bool {
+        let events = self.events();
+        let lists = events.iter().filter_map(|it| self.format_attribute("fmtp", it.payload_type));
+        lists.flat_map(|list| list.split(',')).any(|range| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            first.trim().parse::<u8>().is_ok_and(|first| first <= Digit::FLASH)
+                && last.trim().parse::<u8>().is_ok_and(|last| last >= Digit::FLASH)
+        })
     }
 
     /// Removes a format with its attributes, and all formats that depend on it, such as its RED and
@@ -489,6 +509,25 @@ mod tests {
         let policy = CodecFilter { deny: vec!["opus".into()], ..CodecFilter::default() };
         assert!(sdp.filter_codecs(&policy));
         assert!(sdp.to_string().ends_with(WITHOUT_OPUS), "{sdp}");
+    }
+
+    #[test]
+    fn an_answer_lists_the_hook_flash_if_the_offer_does() {
+        for (offered, answered) in
+            [("0-15", "0-15"), ("0-16", "0-16"), ("0-11, 16", "0-16"), ("0-15,32-36", "0-15")]
+        {
+            let text = format!(
+                "v=0\r\no=- 1 1 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n\
+                m=audio 4000 RTP/AVP 8 101\r\na=rtpmap:101 telephone-event/8000\r\n\
+                a=fmtp:101 {offered}\r\n"
+            );
+            let offer = Sdp::parse(text.as_bytes()).unwrap();
+            let offer = &offer.media()[0];
+            let mut answer = offer.clone();
+            answer.remove_events();
+            answer.add_answered_events(offer.events()[0], offer);
+            assert_eq!(answer.format_attribute("fmtp", 101), Some(answered), "{offered}");
+        }
     }
 
     #[test]

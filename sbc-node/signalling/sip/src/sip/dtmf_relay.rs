@@ -1,5 +1,6 @@
 //! The body of an INFO request with DTMF: `application/dtmf-relay`, or the bare digit as
-//! `application/dtmf`. No RFC defines them, but all gateways write them alike.
+//! `application/dtmf`. No RFC defines them, but all gateways write them alike. A hook flash comes in
+//! the same bodies, or as `application/hook-flash`.
 
 use media_types::Digit;
 
@@ -11,9 +12,15 @@ pub const CONTENT_TYPE: &str = "application/dtmf-relay";
 /// The duration of a DTMF digit whose request names none.
 const USUAL_MS: u16 = 160;
 
-/// The DTMF digit of an INFO request, if it has one.
+/// The spellings of a hook flash, besides its event code.
+const FLASH_LABELS: [&str; 3] = ["!", "hf", "flash"];
+
+/// The DTMF digit or hook flash of an INFO request, if it has one.
 pub fn read(message: &Message) -> Option<Digit> {
     let kind = message.header(HeaderName::ContentType)?.split(';').next()?.trim();
+    if kind.eq_ignore_ascii_case("application/hook-flash") {
+        return Some(Digit { code: Digit::FLASH, duration_ms: USUAL_MS });
+    }
     let body = std::str::from_utf8(message.body()).ok()?;
     if kind.eq_ignore_ascii_case("application/dtmf") {
         return key(body.trim(), USUAL_MS);
@@ -36,15 +43,21 @@ fn read_relay(body: &str) -> Option<Digit> {
 
 /// A DTMF digit by its label, or by its event code of RFC 4733.
 fn key(text: &str, duration_ms: u16) -> Option<Digit> {
+    if FLASH_LABELS.iter().any(|label| text.eq_ignore_ascii_case(label)) {
+        return Some(Digit { code: Digit::FLASH, duration_ms });
+    }
     match (text.parse::<u8>(), text.parse::<char>()) {
-        (Ok(code @ 0..=15), _) => Some(Digit { code, duration_ms }),
+        (Ok(code @ 0..=Digit::FLASH), _) => Some(Digit { code, duration_ms }),
         (_, Ok(label)) => Digit::new(label, duration_ms),
         (_, _) => None,
     }
 }
 
-/// The body for a DTMF digit.
+/// The body for a DTMF digit or a hook flash.
 pub fn write(digit: Digit) -> String {
+    if digit.is_flash() {
+        return format!("Signal={}\r\nDuration={}\r\n", digit.code, digit.duration_ms);
+    }
     format!("Signal={}\r\nDuration={}\r\n", digit.key(), digit.duration_ms)
 }
 
@@ -61,14 +74,23 @@ mod tests {
             ("signal = #\nduration = 0", Some(('#', 60))),
             ("Signal= 10\r\n", Some(('*', 160))),
             ("Duration=99999\r\nSignal=d\r\n", Some(('D', 160))),
-            // A hook flash is not a DTMF digit.
-            ("Signal=16\r\nDuration=100\r\n", None),
+            ("Signal=17\r\nDuration=100\r\n", None),
             ("Signal=\r\n", None),
             ("Signal=55\r\n", None),
         ] {
             let digit = read_relay(body).map(|digit| (digit.key(), digit.duration_ms));
             assert_eq!(digit, expected, "{body:?}");
         }
+    }
+
+    #[test]
+    fn a_hook_flash_is_read_in_each_spelling_and_written_as_its_event_code() {
+        let flash = Digit { code: Digit::FLASH, duration_ms: 500 };
+        for signal in ["16", "!", "hf", "HF", "flash"] {
+            let body = format!("Signal={signal}\r\nDuration=500\r\n");
+            assert_eq!(read_relay(&body), Some(flash), "{signal}");
+        }
+        assert_eq!(write(flash), "Signal=16\r\nDuration=500\r\n");
     }
 
     proptest! {

@@ -48,6 +48,14 @@ impl Services {
         digit: Digit,
     ) -> bool {
         let form = |side| call.media.audio(side).map(|(_, audio)| audio.dtmf_form);
+        // A hook flash has no tone, and between two users of INFO it keeps its spelling.
+        let stays_info = matches!(
+            (form(side), form(side.other())),
+            (_, Some(DtmfForm::Inband)) | (Some(DtmfForm::Signalled), Some(DtmfForm::Signalled))
+        );
+        if digit.is_flash() && stays_info {
+            return false;
+        }
         let b = call.leg_at(Side::B, fork);
         let is_translated = b.is_some_and(|b| translates_dtmf(call.a, b));
         let mode = call.leg_at(side, fork).map(|leg| leg.trunk.config.audio.dtmf);
@@ -56,7 +64,7 @@ impl Services {
         let is_copy = mode != Some(DtmfMode::Info) && form(side) == Some(DtmfForm::Events);
         let is_transcoded =
             is_translated && (!is_copy || form(side.other()) == Some(DtmfForm::Signalled));
-        let is_collected = self.of(side).gather.is_some();
+        let is_collected = self.of(side).gather.is_some() && !digit.is_flash();
         if self.note_digit(cx, side, digit, true) {
             self.offer_digit(cx, call, side, digit);
             if is_transcoded && !is_collected {
@@ -77,7 +85,7 @@ impl Services {
         if !self.note_digit(cx, side, digit, false) {
             return;
         }
-        let is_collected = self.of(side).gather.is_some();
+        let is_collected = self.of(side).gather.is_some() && !digit.is_flash();
         self.offer_digit(cx, call, side, digit);
         let form = call.media.audio(side.other()).map(|(_, other)| other.dtmf_form);
         if form == Some(DtmfForm::Signalled) && !is_collected {

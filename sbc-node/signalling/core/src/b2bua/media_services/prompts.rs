@@ -124,6 +124,9 @@ impl Services {
         side: Side,
         digit: Digit,
     ) {
+        if digit.is_flash() {
+            return;
+        }
         let id = call.key.id;
         let services = self.of_mut(side);
         let Some(gathering) = &mut services.gather else {

@@ -88,11 +88,11 @@ fn at(events: &[EventFormat], clock_hz: u32) -> Option<EventFormat> {
     events.iter().copied().find(|event| event.clock_hz == clock_hz)
 }
 
-/// Limits an answered stream to the telephone-event formats of the offer `asked`. With `by_codec`,
+/// Limits an answered stream to the telephone-event formats of its offer. With `by_codec`,
 /// the offerer needs them at the clock rate of its codec.
-fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
+fn fit(answer: &mut Media<'_>, offer: &Media<'_>, by_codec: bool) {
     let answered = answer.events();
-    let asked = asked.events();
+    let asked = offer.events();
     if answered.is_empty() {
         return;
     }
@@ -116,7 +116,7 @@ fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
     if let Some(payload_type) =
         once(event.payload_type).chain(DYNAMIC).find(|pt| !answer.has_format(*pt))
     {
-        answer.add_events(EventFormat { payload_type, ..event });
+        answer.add_answered_events(EventFormat { payload_type, ..event }, offer);
     }
 }
 

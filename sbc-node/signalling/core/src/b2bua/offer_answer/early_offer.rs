@@ -80,6 +80,6 @@ pub(crate) fn our_offer(policies: [&CodecPolicy; 2]) -> String {
         text.push_str(map);
         text.push_str("\r\n");
     }
-    text.push_str("a=fmtp:101 0-15\r\n");
+    text.push_str("a=fmtp:101 0-16\r\n");
     text
 }

@@ -235,7 +235,7 @@ fn fill(
     for event in theirs.events() {
         let is_offered = own.events().iter().any(|own| own.clock_hz == event.clock_hz);
         if is_offered && !media.has_format(event.payload_type) {
-            media.add_events(event);
+            media.add_answered_events(event, own);
         }
     }
     transcode::answer_events(media, own, leg.trunk.config.audio.dtmf);

@@ -300,6 +300,6 @@ pub(super) fn answer_events(media: &mut Media<'_>, asked: &Media<'_>, mode: Dtmf
         && mode.takes_events()
         && !media.has_format(event.payload_type)
     {
-        media.add_events(*event);
+        media.add_answered_events(*event, asked);
     }
 }
