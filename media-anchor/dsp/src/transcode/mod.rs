@@ -1,5 +1,6 @@
 //! Transcodes one direction of a stream from one codec to another.
 
+mod clock;
 mod numbering;
 mod pause;
 mod plan;
@@ -11,6 +12,7 @@ use std::fmt;
 
 use media_types::Transcoding;
 
+use self::clock::SenderClock;
 use self::numbering::{Numbering, Order};
 pub use self::plan::{Tones, TranscodingPlan};
 pub use self::timestamp::TimestampScale;
@@ -37,7 +39,8 @@ pub enum Transcoded<'a> {
 ///
 /// One received packet becomes one sent packet, with the same SSRC, sequence number and marker, and
 /// a scaled timestamp. A lost packet is concealed and sent too. Packets are divided and joined for
-/// the receiver's packet time; the stream then gets an SSRC and sequence numbers of its own.
+/// the receiver's packet time; the stream then gets an SSRC and sequence numbers of its own. It also
+/// gets its own SSRC if the sender's clock runs at a wrong rate, which the transcoder corrects.
 pub struct Transcoder {
     transcodings: TranscodingPlan,
     source: Option<Source>,
@@ -55,6 +58,7 @@ struct Source {
     numbering: Numbering,
     /// The highest received sequence number.
     sequence: u16,
+    clock: SenderClock,
     scale: TimestampScale,
     codecs: Option<Codecs>,
 }
@@ -131,7 +135,17 @@ impl Source {
         let (from_hz, to_hz) =
             transcoding.map_or((1, 1), |c| (c.from.codec.clock_hz(), c.to.codec.clock_hz()));
         let scale = TimestampScale::new(from_hz, to_hz);
-        Source { numbering: Numbering::new(ssrc), sequence: 0, scale, codecs: None }
+        let clock = SenderClock::default();
+        Source { numbering: Numbering::new(ssrc), sequence: 0, clock, scale, codecs: None }
+    }
+
+    /// A received header with its corrected timestamp. A node that takes the call over does not
+    /// know the correction so far, so such a stream gets an SSRC that the next node will not choose.
+    fn retime(&mut self, header: Header, timestamp: u32) -> Header {
+        if timestamp != header.timestamp {
+            self.numbering.depart(header);
+        }
+        Header { timestamp, ..header }
     }
 
     fn receive(&mut self, header: Header) -> Order {
@@ -252,6 +266,8 @@ impl Transcoder {
     /// payload type stays.
     pub fn pass(&mut self, header: Header) -> Header {
         let mut source = self.take_source(header);
+        let timestamp = source.clock.event(header);
+        let header = source.retime(header, timestamp);
         if source.receive(header) == Order::First {
             source.codecs = None;
         }
@@ -276,6 +292,9 @@ impl Transcoder {
         out: &mut dyn FnMut(Transcoded<'_>),
     ) -> Result<(), PayloadError> {
         let ticks = packet_ticks(transcoding.from.codec, payload)?;
+        let is_last = ends_talkspurt(transcoding.from.codec, payload);
+        let timestamp = source.clock.audio(header, ticks, is_last);
+        let header = source.retime(header, timestamp);
         let lost = header.sequence.wrapping_sub(source.sequence).wrapping_sub(1);
         let order = source.receive(header);
         let copies =
@@ -325,7 +344,6 @@ impl Transcoder {
         }
         let header = Header { timestamp: header.timestamp.wrapping_add(filled), ..header };
         codecs.advance(header, ticks - filled);
-        let is_last = ends_talkspurt(transcoding.from.codec, payload);
         match frame_bytes {
             _ if copies => self.copy(source, transcoding, header, payload, out),
             Some(bytes) => self.cut(source, &mut codecs, header, payload, bytes, out),
@@ -399,6 +417,8 @@ impl Transcoder {
         let current = source.codecs.as_ref().map(|codecs| &codecs.transcoding);
         let transcoding = current.or(self.transcodings.formats.first());
         let transcoding = *transcoding.ok_or(PayloadError::UnknownType)?;
+        let timestamp = source.clock.event(header);
+        let header = source.retime(header, timestamp);
         let order = source.receive(header);
         if order == Order::Late {
             return Ok(());

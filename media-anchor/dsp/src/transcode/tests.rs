@@ -135,6 +135,45 @@ fn another_node_continues_the_stream_without_a_jump() {
     }
 }
 
+/// 30 packets of 20 ms whose timestamps advance by `step`.
+fn stream_with_step(codec: AudioCodec, step: u32) -> Vec<Packet> {
+    let mut received = stream(codec, 20);
+    for (nth, (header, _)) in (0_u32..).zip(&mut received) {
+        header.timestamp = 48_000 + nth * step;
+    }
+    received
+}
+
+#[test]
+fn timestamps_follow_the_audio_of_a_sender_with_a_wrong_clock_also_across_a_loss() {
+    for (from, step) in [(Opus, 160), (Opus, 320), (Opus, 0), (G722, 320), (G729, 80)] {
+        let mut received = stream_with_step(from, step);
+        received.remove(15);
+        let sent = converted(transcodings(from, Pcma), &received);
+        assert_eq!(sent.len(), 30, "{step}");
+        assert_even(Pcma, &sent[3..], 20);
+    }
+}
+
+#[test]
+fn a_pause_of_a_sender_with_a_slow_clock_keeps_its_length() {
+    let mut received = stream_with_step(Opus, 160);
+    received[10].0.marker = true;
+    received[10..].iter_mut().for_each(|(header, _)| header.timestamp += 8_000);
+    let sent = converted(transcodings(Opus, Pcma), &received);
+    assert_eq!(sent[10].0.timestamp - sent[9].0.timestamp, 8_160);
+    assert_even(Pcma, &sent[10..], 20);
+}
+
+#[test]
+fn another_node_corrects_a_slow_clock_under_another_ssrc() {
+    let received = stream_with_step(Opus, 160);
+    let before = converted(transcodings(Opus, Pcma), &received[..13]);
+    let after = converted(transcodings(Opus, Pcma), &received[13..]);
+    assert!(after.iter().all(|(header, _)| header.ssrc != before[12].0.ssrc));
+    assert_even(Pcma, &after[3..], 20);
+}
+
 #[test]
 fn timestamps_go_on_evenly_across_a_wrap_around() {
     for (from, to) in [(Opus, Pcma), (Pcma, Opus)] {
