@@ -29,6 +29,17 @@ pub(crate) struct Reception {
     /// The gaps that the kernel has counted.
     lost_in_kernel: u64,
     away: Option<Away>,
+    direction: Direction,
+}
+
+/// Whether SDP lets the side send. Some senders keep counting while it does not, as on hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Direction {
+    #[default]
+    On,
+    Off,
+    /// On again, but the sequence number has not advanced since then.
+    Resuming,
 }
 
 /// The state of the current source, for a report block (§6.4.1).
@@ -59,7 +70,8 @@ struct Source {
     ssrc: u32,
     max_seq: u16,
     cycles: u32,
-    base_seq: u32,
+    /// The gaps minus the late packets and duplicates, counted as in `relay.bpf.c`.
+    lost: u64,
     /// The number expected after a large jump. If it arrives, the source has restarted.
     bad_seq: u32,
     received: u64,
@@ -85,9 +97,11 @@ enum Clock {
 impl Reception {
     /// Counts one packet. Returns true if the clock of its source has jumped.
     pub(crate) fn packet(&mut self, now: Instant, header: &RtpHeader) -> bool {
-        match &mut self.current {
+        let counts_gap = self.direction == Direction::On;
+        let highest_before = self.highest();
+        let jumped = match &mut self.current {
             Some(source) if source.ssrc == header.ssrc => {
-                if let Some(lost) = source.packet(now, header) {
+                if let Some(lost) = source.packet(now, header, counts_gap) {
                     self.lost_before += lost;
                 }
                 std::mem::take(&mut source.jumped)
@@ -97,7 +111,25 @@ impl Reception {
                 *other = Some(Source::new(now, header));
                 false
             }
+        };
+        if self.direction == Direction::Resuming && self.highest() != highest_before {
+            self.direction = Direction::On;
         }
+        jumped
+    }
+
+    fn highest(&self) -> Option<u16> {
+        self.current.as_ref().map(|source| source.max_seq)
+    }
+
+    /// Notes whether SDP lets the side send. A gap within or across a time in which the direction
+    /// was off is no loss. The eBPF relay agrees, because it begins a new count with each flow.
+    pub(crate) fn set_direction(&mut self, is_on: bool) {
+        self.direction = match (self.direction, is_on) {
+            (Direction::On | Direction::Off | Direction::Resuming, false) => Direction::Off,
+            (Direction::Off | Direction::Resuming, true) => Direction::Resuming,
+            (Direction::On, true) => Direction::On,
+        };
     }
 
     /// Packets expected minus packets received over all sources, at least 0 for each (§A.3).
@@ -187,7 +219,7 @@ impl Source {
             ssrc: header.ssrc,
             max_seq: header.sequence,
             cycles: 0,
-            base_seq: u32::from(header.sequence),
+            lost: 0,
             bad_seq: SEQ_MOD + 1,
             received: 1,
             clock: clock_of(header.payload_type)
@@ -201,7 +233,7 @@ impl Source {
     }
 
     /// `update_seq` of §A.1 without probation. If the source restarts, returns its losses so far.
-    fn packet(&mut self, now: Instant, header: &RtpHeader) -> Option<u64> {
+    fn packet(&mut self, now: Instant, header: &RtpHeader, counts_gap: bool) -> Option<u64> {
         let delta = header.sequence.wrapping_sub(self.max_seq);
         if delta < MAX_DROPOUT {
             if header.sequence < self.max_seq {
@@ -218,6 +250,11 @@ impl Source {
             return None;
         }
         self.received += 1;
+        if !(1..MAX_DROPOUT).contains(&delta) {
+            self.lost = self.lost.saturating_sub(1);
+        } else if counts_gap {
+            self.lost += u64::from(delta - 1);
+        }
         if delta == 1 && header.payload_type == self.payload_type {
             self.step = header.timestamp.wrapping_sub(self.last.1);
         }
@@ -256,8 +293,7 @@ impl Source {
     }
 
     fn lost(&self) -> u64 {
-        let extended_max = u64::from(self.cycles) + u64::from(self.max_seq);
-        (extended_max + 1).saturating_sub(u64::from(self.base_seq)).saturating_sub(self.received)
+        self.lost
     }
 
     fn jitter_us(&self) -> u32 {
@@ -342,6 +378,35 @@ mod tests {
         assert_eq!(reception.lost(), 1, "one packet far away is not believed");
         reception.packet(start, &header(30_001, 0));
         reception.packet(start, &header(30_003, 0));
+        assert_eq!(reception.lost(), 2);
+    }
+
+    fn receive(reception: &mut Reception, sequences: &[u16]) {
+        for sequence in sequences {
+            reception.packet(Instant::now(), &header(*sequence, 0));
+        }
+    }
+
+    #[test]
+    fn a_gap_within_or_across_a_hold_is_no_loss() {
+        for on_hold in [&[][..], &[5, 6], &[5, 300, 399]] {
+            let mut reception = Reception::default();
+            receive(&mut reception, &[1, 2, 4]);
+            reception.set_direction(false);
+            receive(&mut reception, on_hold);
+            reception.set_direction(true);
+            receive(&mut reception, &[404, 405]);
+            assert_eq!(reception.lost(), 1, "{on_hold:?}");
+            reception.set_direction(true);
+            receive(&mut reception, &[408]);
+            assert_eq!(reception.lost(), 3, "an offer without a hold excuses nothing");
+        }
+    }
+
+    #[test]
+    fn earlier_duplicates_do_not_hide_a_later_loss() {
+        let mut reception = Reception::default();
+        receive(&mut reception, &[1, 1, 1, 2, 5]);
         assert_eq!(reception.lost(), 2);
     }
 

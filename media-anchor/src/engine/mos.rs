@@ -68,6 +68,14 @@ impl Stream {
         jumped
     }
 
+    /// Tells the loss statistics which directions are on. Call it after each change of a `Remote`.
+    pub(super) fn note_directions(&mut self) {
+        for side in Side::BOTH {
+            let is_on = self.side(side).sends_to(self.side(side.other()));
+            self.side_mut(side).reception.set_direction(is_on);
+        }
+    }
+
     /// Sets the codec for a side's MOS from its formats. Until a packet is seen, the first format
     /// is assumed.
     pub(super) fn name_codec(&self, side: Side, formats: &[AudioFormat]) {

@@ -203,7 +203,8 @@ INLINE void measure(struct audio *audio, const struct rtphdr *rtp, __u32 len, __
 			audio->timestamp_ns = now_ns;
 			audio->timestamp = timestamp;
 		}
-	} else if (advance < 0 && audio->lost) {
+	} else if (audio->lost) {
+		/* A late packet or a duplicate, as in rfc3550.rs. */
 		audio->lost--;
 	}
 	if (is_event)
