@@ -7,11 +7,13 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use sbc_kit::command::text;
 use sbc_tests::net::{ip, wait_listening};
 use sbc_tests::proc::Proc;
 use sbc_tests::{can_make_namespaces, root, skip, wait_for};
+use serde_json::Value;
 
 use super::image::Engine;
 use super::{have, run, tools};
@@ -20,6 +22,10 @@ const LONG: Duration = Duration::from_secs(90);
 
 /// Lower limits than in the compose file, because this machine may not allow those.
 const LESS: &str = "{ulimits: {nofile: {soft: 20000, hard: 20000}, nproc: 1000}}";
+
+/// The template for `podman inspect` that a failure shows.
+const STATE_FORMAT: &str = "{{.State.Status}}, exit code {{.State.ExitCode}}, \
+    {{.RestartCount}} restarts, started {{.State.StartedAt}} {{.State.Error}}";
 
 struct Compose<'a> {
     engine: &'a Engine,
@@ -45,16 +51,86 @@ impl Compose<'_> {
         assert!(out.status.success(), "podman-compose {words}: {stdout}\n{stderr}");
         stdout
     }
+
+    /// Waits until `sbc-0` has a quorum and sees three nodes that are up.
+    ///
+    /// The summary of a test run keeps four lines of a panic message. So a failure has one line for
+    /// the last poll, and one for each container.
+    fn wait_for_cluster(&self) {
+        let what = "three nodes in one cluster";
+        let began = Instant::now();
+        let mut polls = 0;
+        wait_for(what, LONG, || {
+            let out = self.try_run("exec -T sbc-0 sbcctl --output json cluster status");
+            polls += 1;
+            if is_complete(&out) {
+                return Some(());
+            }
+            // This fails just before `wait_for` would, whose message has no details.
+            let waited = began.elapsed();
+            assert!(
+                waited < LONG,
+                "waited {waited:.0?} in vain for {what} (pressure: CPU {}, I/O {}); poll {polls}: {}\n{}",
+                pressure("cpu"),
+                pressure("io"),
+                describe_poll(&out),
+                ["sbc-0", "sbc-1", "sbc-2"].map(|service| self.describe(service)).join("\n")
+            );
+            None
+        });
+    }
+
+    /// The state of a service's container and the end of its log, in one line.
+    fn describe(&self, service: &str) -> String {
+        let name = format!("{}_{service}_1", self.engine.name());
+        let state = text(&self.engine.podman(&["inspect", "-f", STATE_FORMAT, &name]));
+        let log = text(&self.engine.podman(&["logs", "--tail", "6", &name]));
+        let newest_first: Vec<&str> = log.lines().rev().collect();
+        one_line(&format!("{service}: {state}; log, newest first: {}", newest_first.join(" | ")))
+    }
 }
 
 impl Drop for Compose<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let logs = self.try_run("logs");
-            eprintln!("{}", String::from_utf8_lossy(&logs.stderr));
+            eprintln!("{}", text(&logs));
             drop(self.try_run("down -v -t 0"));
         }
     }
+}
+
+/// Whether the output of `cluster status` shows a quorum and three nodes that are up.
+fn is_complete(out: &Output) -> bool {
+    let Ok(status) = serde_json::from_slice::<Value>(&out.stdout) else { return false };
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    nodes.filter(|node| node["state"] == "up").count() == 3 && status["quorum"] == true
+}
+
+/// The essentials of the output of `cluster status` in one line, or all of it if it is not JSON.
+fn describe_poll(out: &Output) -> String {
+    let Ok(status) = serde_json::from_slice::<Value>(&out.stdout) else {
+        return one_line(&format!("{}: {}", out.status, text(out)));
+    };
+    let fields = |object: &Value, keys: &[&str]| {
+        keys.iter().map(|key| format!("{key}={}", object[*key])).collect::<Vec<_>>().join(" ")
+    };
+    let mut parts = vec![fields(&status, &["quorum", "leader", "term", "applied"])];
+    for node in status["nodes"].as_array().into_iter().flatten() {
+        parts.push(fields(node, &["name", "state", "role", "connected", "rtt_us"]));
+    }
+    parts.join("; ")
+}
+
+/// The percentage of the last minute in which a task of the machine has waited for `resource`.
+fn pressure(resource: &str) -> String {
+    let file = std::fs::read_to_string(format!("/proc/pressure/{resource}")).unwrap_or_default();
+    let percent = file.split(' ').find_map(|field| field.strip_prefix("avg60="));
+    percent.map_or_else(|| "unknown".to_owned(), |percent| format!("{percent}%"))
+}
+
+fn one_line(lines: &str) -> String {
+    lines.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -88,13 +164,7 @@ fn the_compose_file_makes_a_cluster_of_three_that_carries_a_call() {
     ip(&format!("-n {space} link set lo up"));
     let compose = Compose { engine: &engine, image: engine.image() };
     compose.run("up -d");
-    let status = || {
-        let out = compose.try_run("exec -T sbc-0 sbcctl --output json cluster status");
-        let status: serde_json::Value = serde_json::from_slice(&out.stdout).ok()?;
-        let up = status["nodes"].as_array()?.iter().filter(|n| n["state"] == "up").count();
-        (up == 3 && status["quorum"] == true).then_some(())
-    };
-    wait_for("three nodes in one cluster", LONG, status);
+    compose.wait_for_cluster();
     call(engine.path(), &space);
     compose.run("down -v");
     let left = engine.podman(&["ps", "-a", "-q"]);
