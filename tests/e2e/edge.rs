@@ -367,7 +367,7 @@ pub(crate) fn jssip() -> Option<std::path::PathBuf> {
         sbc_tests::skip("web phones", "no node.js or JsSIP here: make deps installs them");
         return None;
     }
-    for file in ["package.json", "phone.js", "browser.js", "pages.js"] {
+    for file in ["package.json", "phone.js", "browser.js", "launchers.js", "pages.js"] {
         std::fs::copy(source.join(file), place.join(file)).expect("copy JsSIP's files");
     }
     Some(place)

@@ -12,6 +12,7 @@ mod basic;
 mod bgp;
 mod border;
 mod bots;
+mod browser_video;
 mod budgets;
 mod causes;
 mod cdrs;

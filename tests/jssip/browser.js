@@ -1,30 +1,37 @@
 // A web phone in a real browser: serves a page with JsSIP or SIP.js from loopback, opens it in headless
-// Chromium and prints what the page says. Arguments: URL USER PASSWORD [PEER [TEXT]]; in the environment:
-//   PHONE_SPKI    the SHA-256 of the public key of the SBC's certificate in Base64
+// Chromium or Firefox and prints what the page says. Arguments: URL USER PASSWORD [PEER [TEXT]]; in the environment:
+//   PHONE_BROWSER `chromium` or `firefox`
+//   PHONE_SPKI    the SHA-256 of the public key of the SBC's certificate in Base64 (Chromium)
+//   PHONE_CA      the file of the SBC's certificate (Firefox)
 //   PHONE_PORT    the page's port
 //   PHONE_STACK   `jssip` or `sipjs`
 //   PHONE_DOMAIN  the domain of all users
 //   PHONE_CALL    a user to call
-//   PHONE_TONE    a WAV file to play into calls
+//   PHONE_TONE    a WAV file to play into calls (Chromium)
+//   PHONE_HZ      the frequency of a tone to play into calls (Firefox)
 //   PHONE_VIDEO   not empty: calls have video, too
+//   PHONE_BUNDLE  the bundle policy; by default `balanced` with video, else `max-bundle` (JsSIP)
+//   PHONE_SDP     not empty: prints each offer and answer (JsSIP)
 //   PHONE_ISSUED  the SBC's reply with credentials and TURN servers, in place of PASSWORD (JsSIP)
 // Incoming calls are answered.
 // SIGUSR2 makes the page report again what it hears, SIGHUP restarts ICE (JsSIP), SIGTERM unregisters and ends the
-// browser.
+// browser. `GET /do/ORDER[/USER]` on the page's port runs one of the `orders` of pages.js, and returns its result in JSON.
 'use strict';
 const fs = require('fs');
 const http = require('http');
 const path = require('path');
 const { spawn } = require('child_process');
 const { createRequire } = require('module');
+const launchers = require('./launchers.js');
 const { common, jssip, sipjs } = require('./pages.js');
 
 const [url, user, password, peer = '', text = ''] = process.argv.slice(2);
 const port = Number(process.env.PHONE_PORT || 8080);
 const domain = process.env.PHONE_DOMAIN || 'example.com';
 const callee = process.env.PHONE_CALL || '';
-const tone = process.env.PHONE_TONE;
 const video = Boolean(process.env.PHONE_VIDEO);
+const bundlePolicy = process.env.PHONE_BUNDLE || (video ? 'balanced' : 'max-bundle');
+const printsSdp = Boolean(process.env.PHONE_SDP);
 const issued = JSON.parse(process.env.PHONE_ISSUED || '{}');
 const stack = process.env.PHONE_STACK || 'jssip';
 const say = (line) => console.log(line);
@@ -68,8 +75,9 @@ const scripts = {
 import { Web } from '/sip.js/lib/index.js';
 (${sipjs})(Web);</script>`,
 };
+const options = { url, user, password, peer, text, callee, domain, video, bundlePolicy, printsSdp, issued };
 const page = `<!doctype html><meta charset="utf-8"><title>phone</title><script>
-const options = ${JSON.stringify({ url, user, password, peer, text, callee, domain, video, issued })};</script>
+const options = ${JSON.stringify(options)};</script>
 ${scripts[stack]()}`;
 
 // The page waits for orders with a request that is answered when there is one.
@@ -81,11 +89,26 @@ const order = (...words) => {
   waiting.end(orders.shift());
   waiting = undefined;
 };
+// The responses to `/do/`, by the number of their order, until the page has posted the result.
+const pending = new Map();
+let lastNumber = 0;
+const receive = (request, response, take) => {
+  let body = '';
+  request.on('data', (part) => { body += part; });
+  request.on('end', () => { take(body); response.end(); });
+};
 const server = http.createServer((request, response) => {
+  const [, resource, first, second = ''] = request.url.split('/');
   if (request.url === '/say') {
-    let body = '';
-    request.on('data', (part) => { body += part; });
-    request.on('end', () => { say(body); response.end(); });
+    receive(request, response, say);
+  } else if (resource === 'do') {
+    pending.set(String(++lastNumber), response);
+    order(`${first} ${lastNumber} ${second}`);
+  } else if (resource === 'result') {
+    receive(request, response, (result) => {
+      pending.get(first)?.end(result);
+      pending.delete(first);
+    });
   } else if (request.url === '/order') {
     waiting = response;
     order();
@@ -105,13 +128,9 @@ const server = http.createServer((request, response) => {
 server.listen(port, '127.0.0.1', () => {
   const home = fs.mkdtempSync(path.join(process.cwd(), 'web-phone-'));
   // The browser goes when this process does, however it goes.
-  const browser = spawn('setpriv', ['--pdeathsig', 'KILL', 'chromium', '--headless', '--no-sandbox', '--disable-gpu',
-    '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update',
-    '--disable-sync', '--disable-dev-shm-usage', '--autoplay-policy=no-user-gesture-required',
-    '--use-fake-device-for-media-stream', '--use-fake-ui-for-media-stream',
-    ...(tone ? [`--use-file-for-fake-audio-capture=${tone}`] : []), `--user-data-dir=${home}`,
-    `--ignore-certificate-errors-spki-list=${process.env.PHONE_SPKI || ''}`, `http://127.0.0.1:${port}/`],
-  { stdio: ['ignore', 'inherit', 'inherit'], env: { ...process.env, HOME: home } });
+  const command = launchers[process.env.PHONE_BROWSER || 'chromium'](home, new URL(url));
+  const browser = spawn('setpriv', ['--pdeathsig', 'KILL', ...command, `http://127.0.0.1:${port}/`],
+    { stdio: ['ignore', 'inherit', 'inherit'], env: { ...process.env, HOME: home } });
   browser.on('exit', (code, signal) => {
     say(`browser ended ${code ?? signal}`);
     fs.rmSync(home, { recursive: true, force: true, maxRetries: 10 });

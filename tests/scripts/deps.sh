@@ -65,7 +65,7 @@ kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc
     containernetworking-plugins iptables dnsmasq-base) ;;
 test | faults) want=("${suite[@]}") ;;
-all) want=("${suite[@]}" "${docker[@]}" "${interconnect[@]}") ;;
+all) want=("${suite[@]}" "${docker[@]}" "${interconnect[@]}" firefox-esr) ;;
 bench) want=("${suite[@]}" "${peers[@]}") ;;
 *) echo "deps: $purpose is none of the purposes that the head of $0 lists" >&2; exit 2 ;;
 esac

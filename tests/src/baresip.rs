@@ -78,6 +78,20 @@ impl Baresip {
         Baresip::launch(ns, dir, phone, account, config_lines, "", Codec::LOUD_PCMA)
     }
 
+    /// Starts a phone with PCMA and a small generated picture in VP8, which does not register.
+    pub fn start_with_video(ns: &str, dir: &Path, phone: &Phone, config_lines: &str) -> Baresip {
+        let host = phone.listen.rsplit_once(':').map_or(phone.listen, |(host, _)| host);
+        let account = format!("<sip:{}@{host}>;regint=0{}", phone.user, phone.params);
+        let config_lines = format!(
+            "module vp8.so\nmodule fakevideo.so\nvideo_source fakevideo,nil\n\
+             video_display fakevideo,nil\nvideo_size 160x120\nvideo_fps 10\n\
+             video_bitrate 100000\n{config_lines}"
+        );
+        // baresip hangs up at the end of its tone, so this one lasts ten minutes.
+        let codec = Codec { effects: "gain -10 repeat 9", ..Codec::PCMA };
+        Baresip::launch(ns, dir, phone, &account, &config_lines, "", codec)
+    }
+
     /// Starts a phone that subscribes to the presence of a URI.
     pub fn watch(ns: &str, dir: &Path, phone: &Phone, account: &str, uri: &str) -> Baresip {
         let modules = "module_app contact.so\nmodule_app presence.so\n";
@@ -169,7 +183,9 @@ impl Baresip {
 pub fn frequency(file: &Path) -> (f64, f64) {
     // Interleaved channels would be read as one signal.
     let words = ["-n", "remix", "1", "stat"];
-    let out = Command::new("sox").arg(file).args(words).output().expect("sox");
+    // The header has the length 0 until the phone closes the file.
+    let mut sox = Command::new("sox");
+    let out = sox.arg("--ignore-length").arg(file).args(words).output().expect("sox");
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
     let field = |name: &str| -> f64 {
         text.lines()
