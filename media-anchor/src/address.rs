@@ -143,6 +143,15 @@ impl Addresses {
         }
     }
 
+    /// Names the side that uses a pair of ports.
+    pub(crate) fn give_to(&self, address: usize, port: u16, owner: SideId) {
+        let state = self.state.load();
+        let Some(local) = state.addresses.get(address).map(|d| d.addr.local) else { return };
+        for address in state.addresses.iter().filter(|d| d.addr.local == local) {
+            address.ports.give_to(port, owner);
+        }
+    }
+
     /// Whether media may be sent to `addr`.
     pub(crate) fn usable(&self, addr: SocketAddr) -> bool {
         let state = self.state.load();

@@ -79,9 +79,8 @@ pub struct Learning {
     /// With `Latch::Auto`: how long a consistent source on another host waits for packets from the
     /// signalled address. After an offer/answer: how long the former source must have been silent.
     pub grace: Duration,
-    /// For how long after its first packet a source still gives way: a learnt one to the signalled
-    /// address (`Latch::Auto`), and the former one to a new one. After that only a new offer/answer
-    /// changes the latch.
+    /// After an offer/answer: for how long after its first packet the former source still gives way to a
+    /// new one. After that only the signalled address or authentic SRTP changes the latch.
     pub window: Duration,
 }
 

@@ -89,12 +89,17 @@ impl Dormant {
         streams: &[Option<SecuredStream>],
         processing: &[[Processing; 2]],
     ) -> Result<(), MediaError> {
+        let ended = (0..streams.len()).filter(|index| matches!(streams.get(*index), Some(None)));
         let streams = || {
             let indexed = streams.iter().enumerate();
             indexed.filter_map(|(index, stream)| Some((index, stream.as_ref()?)))
         };
         let sides =
             |stream: &'_ StandbyStream| [(Side::A, stream.a.clone()), (Side::B, stream.b.clone())];
+        // The port of a stream that has ended may have passed to another stream of its BUNDLE group.
+        for index in ended {
+            self.handle.drop_stream(call, index);
+        }
         for (index, SecuredStream { stream, protections }) in streams() {
             for (side, StandbySide { spec, port, latched, source, .. }) in sides(stream) {
                 self.handle.bind_at(call, index, stream.kind, side, spec, port)?;

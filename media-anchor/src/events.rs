@@ -37,6 +37,9 @@ pub enum Event {
     /// The endpoint of `side` has sent a DTMF digit: as an event of RFC 4733, or as a tone if the relay
     /// listens for tones. In eBPF it is noticed with the next reading, and in nftables never.
     DtmfSeen { session: SessionId, side: Side },
+    /// The other side needs a key frame, and the endpoint of `side` takes no such request by RTCP.
+    /// Reported at most once a second.
+    KeyFrameNeeded { session: SessionId, side: Side },
     /// A prompt that does not repeat is over. Also reported for one that the other side's audio has
     /// ended, and at once for one that is unknown or for which the endpoint has no format.
     Played { session: SessionId, stream: usize, side: Side, began_ms: u64 },

@@ -3,7 +3,7 @@
 //! All calls are synchronous and short. Ports are allocated and sockets bound here, so that a
 //! refusal is known at once. Everything else is posted to the session's relay thread.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -248,10 +248,14 @@ impl Handle {
     }
 
     /// Frees all port pairs except those that media is sent from, and the keys of forks that did
-    /// not get the call. Call it when an offer was answered.
+    /// not get the call. Call it when an offer was answered. After the first answer, the source of the
+    /// callee's early media may give way to another one.
     pub fn settle(&mut self, id: SessionId) {
         let Some(entry) = self.sessions.get_mut(&id) else { return };
         let may_fork = std::mem::take(&mut entry.may_fork);
+        let is_first = !std::mem::replace(&mut entry.is_answered, true);
+        let ends_early_media =
+            is_first && entry.lines().flatten().any(|stream| stream.cell.is_latched());
         let mut spares = Vec::new();
         for (stream, entry) in (0u8..).zip(&mut entry.streams) {
             let Some(entry) = entry.as_mut().filter(|entry| !entry.spares.is_empty()) else {
@@ -266,6 +270,57 @@ impl Handle {
         if may_fork {
             self.post(id, Message::Command(Command::Settle { id }), false);
         }
+        if ends_early_media {
+            self.post(id, Message::Command(Command::Answered { id }), true);
+        }
+    }
+
+    /// Lets keepalives from `host` latch the streams of a side. Call it for a host that has exchanged SIP
+    /// messages with us and may be the endpoint's NAT.
+    pub fn prove_host(&mut self, id: SessionId, side: Side, host: IpAddr) {
+        self.post(id, Message::Command(Command::ProveHost { id, side, host }), false);
+    }
+
+    /// Lets two streams exchange the ports of a side, with their ICE session and keys. A BUNDLE group
+    /// keeps its transport in this way when the stream that had it ends.
+    ///
+    /// # Errors
+    /// `Unknown`, `TooManySessions`.
+    pub fn swap_transport(
+        &mut self,
+        id: SessionId,
+        [one, other]: [usize; 2],
+        side: Side,
+    ) -> Result<(), MediaError> {
+        let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
+        let (first, second) =
+            entry.side(one, side).zip(entry.side(other, side)).ok_or(MediaError::Unknown)?;
+        let streams = [line(one)?, line(other)?];
+        self.try_post(id, Message::Command(Command::SwapTransport { id, streams, side }))?;
+        for (stream, ports) in streams.into_iter().zip([second, first]) {
+            let place = SideId { session: id, stream, side };
+            self.shared.addresses.give_to(ports.address.into(), ports.rtp.port(), place);
+            if let Some(own) =
+                self.sessions.get_mut(&id).and_then(|e| e.side_mut(stream.into(), side))
+            {
+                *own = SidePorts { remote: own.remote, linked: own.linked, ..ports };
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the endpoint of a side for a key frame, in the form of RTCP feedback that it understands.
+    ///
+    /// # Errors
+    /// `Unknown`, `TooManySessions`.
+    pub fn request_key_frame(
+        &mut self,
+        id: SessionId,
+        index: usize,
+        side: Side,
+    ) -> Result<(), MediaError> {
+        let stream = line(index)?;
+        self.try_post(id, Message::Command(Command::KeyFrame { id, stream, side }))
     }
 
     /// Sets what SDP says about one side of a stream. The endpoint is learnt again if `relearn` is

@@ -4,16 +4,14 @@
 //! ```text
 //!   Closed ◀── remote(None) ── (any) ── remote(Some) ──▶ Learning
 //!
-//!            the signalled address,
-//!            or N consistent packets (Off, Force; Auto from the signalled host)
-//!   Learning ───────────────────────────────────────────▶ Latched
-//!      │ N consistent packets of another host,              ▲
-//!      │ grace over (Auto)                                  │ the signalled address,
-//!      └───────────────────────▶ Provisional ───────────────┘ or window over
+//!             the signalled address, or N consistent packets
+//!   Learning ───────────────────────────────────────────────▶ Latched ──┐ the signalled address, or
+//!            ◀───────────────────────────────────────────────    ▲      │ the newest packet of an
+//!             an offer/answer, or the answer after early media   └──────┘ SRTP source
 //! ```
 //!
-//! Only a new offer/answer leaves `Latched`. `Learning` then has an [`Incumbent`], and lasts until
-//! the signalled address sends, or another source has sent for the whole window.
+//! After `Latched`, `Learning` has an [`Incumbent`], and lasts until the signalled address sends, or
+//! a source has sent for the whole window.
 //!
 //! A peer may send from another port than it receives on (RFC 3264 §5.1): if its host is the
 //! signalled one, media to it goes to the port in SDP. This is a pure state machine without counters
@@ -53,6 +51,8 @@ pub(crate) struct SideLatch {
     /// The latch was restored from another node. The address in the next `signal` is therefore not
     /// a change.
     restored: bool,
+    /// SRTP has proved that the endpoint has another address than before, as after a new NAT binding.
+    has_moved: bool,
 }
 
 /// The method of finding the endpoint of a side.
@@ -91,19 +91,16 @@ enum State {
     #[default]
     Closed,
     Learning(Box<Probation>),
-    /// Learnt from packets. Gives way to the signalled address until `closes`.
-    Provisional {
-        addr: SocketAddr,
-        closes: Instant,
-    },
     Latched {
         addr: SocketAddr,
     },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Probation {
     incumbent: Option<Incumbent>,
+    /// The source of the first keepalive. It receives media until a source of media is found.
+    keepalive: Option<SocketAddr>,
     candidates: Vec<Candidate>,
     /// An offer/answer has cut a probation short. Its source may be about to leave, like an incumbent.
     is_repeated: bool,
@@ -127,6 +124,8 @@ enum Standing {
     Outdated,
     /// Learnt since the offer/answer, in place of one of those.
     Successor,
+    /// The source of early media. The conversation may come from any other host.
+    Early,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -160,30 +159,35 @@ impl SideLatch {
         let is_repeated =
             matches!(&self.state, State::Learning(probation) if probation.has_begun());
         (self.signalled, self.mode) = (rtp, Some(mode));
+        self.has_moved &= !moved;
         self.state = match (std::mem::take(&mut self.state), rtp) {
             // A hold by c=0.0.0.0 keeps the learnt address, unless `relearn` is set.
-            (state @ (State::Latched { .. } | State::Provisional { .. }), None) if !relearn => {
-                state
-            }
+            (state @ State::Latched { .. }, None) if !relearn => state,
             (_, None) => State::Closed,
             (state @ State::Learning(_), Some(_)) if !(moved || relearn || other_mode) => state,
-            (state @ (State::Latched { .. } | State::Provisional { .. }), Some(_))
+            (state @ State::Latched { .. }, Some(_))
                 if !(moved || relearn || other_mode) && incumbent.is_some() =>
             {
                 state
             }
-            (
-                State::Closed
-                | State::Learning(_)
-                | State::Latched { .. }
-                | State::Provisional { .. },
-                Some(_),
-            ) => State::Learning(Box::new(Probation {
-                incumbent,
-                candidates: Vec::new(),
-                is_repeated,
-            })),
+            (State::Closed | State::Learning(_) | State::Latched { .. }, Some(_)) => {
+                let probation = Probation { incumbent, is_repeated, ..Probation::default() };
+                State::Learning(Box::new(probation))
+            }
         };
+    }
+
+    /// The call is answered, so the source of early media may give way to another one.
+    pub(crate) fn answered(&mut self) {
+        let Some(addr) = self.learnt().filter(|_| self.signalled.is_some()) else { return };
+        let is_heard = match &self.state {
+            State::Learning(probation) => probation.sender().is_some(),
+            State::Closed | State::Latched { .. } => true,
+        };
+        if is_heard {
+            let incumbent = Some(Incumbent { addr, standing: Standing::Early, heard: None });
+            self.state = State::Learning(Box::new(Probation { incumbent, ..Probation::default() }));
+        }
     }
 
     /// The present endpoint, as the incumbent after the next offer/answer.
@@ -194,9 +198,7 @@ impl SideLatch {
             (_, learnt) if moved => (learnt.unwrap_or(signalled?), Standing::Outdated),
             (_, Some(learnt)) => (learnt, Standing::Kept),
             (State::Learning(probation), None) => return probation.incumbent,
-            (State::Closed | State::Provisional { .. } | State::Latched { .. }, None) => {
-                return None;
-            }
+            (State::Closed | State::Latched { .. }, None) => return None,
         };
         Some(Incumbent { addr, standing, heard: None })
     }
@@ -229,30 +231,21 @@ impl SideLatch {
             State::Closed => Judgement::Stranger,
             State::Latched { addr } if *addr == src => Judgement::Accept,
             // The gateway sends from two ports.
-            State::Latched { addr } if from_signalled && by_host && addr.ip() == src.ip() => {
-                Judgement::Accept
-            }
+            State::Latched { addr } if from_signalled && addr.ip() == src.ip() => Judgement::Accept,
+            // Until now, a media server has sent that SDP does not name.
+            State::Latched { .. } if from_signalled => self.latch(src),
             State::Latched { .. } => Judgement::Stranger,
-            State::Provisional { addr, closes } => {
-                let (addr, open) = (*addr, now < *closes);
-                if !open {
-                    self.state = State::Latched { addr };
-                }
-                match (addr == src, open && from_signalled) {
-                    (true, _) => Judgement::Accept,
-                    (false, true) => self.latch(src),
-                    (false, false) => Judgement::Stranger,
-                }
-            }
             State::Learning(probation) => {
-                if from_signalled && mode == Mode::Auto {
+                let early = probation.incumbent.filter(|known| known.standing == Standing::Early);
+                let may_be_ringback = early.is_some_and(|known| known.addr == src);
+                if from_signalled && !may_be_ringback && (mode == Mode::Auto || early.is_some()) {
                     return self.latch(src);
                 }
                 if let Some(known) = probation.incumbent.as_mut().filter(|known| known.addr == src)
                 {
                     // Without NAT, a peer that changes its port says so in SDP.
-                    let has_stayed =
-                        from_signalled || (by_host && known.standing == Standing::Kept);
+                    let has_stayed = (from_signalled && !may_be_ringback)
+                        || (by_host && known.standing == Standing::Kept);
                     let has_lasted = known.hear(now) >= config.window;
                     return if has_stayed || has_lasted {
                         self.latch(src)
@@ -265,11 +258,11 @@ impl SideLatch {
                 if is_excluded || !usable(src) || !may_be(mode, self.signalled, src) {
                     return Judgement::Stranger;
                 }
-                let grace =
-                    if mode == Mode::Auto && !by_host { config.grace } else { Duration::ZERO };
-                let Some(since) = probation.consistent(now, src, ident, config, grace) else {
+                let waits = early.is_some() || (mode == Mode::Auto && !by_host);
+                let grace = if waits { config.grace } else { Duration::ZERO };
+                if !probation.is_consistent(now, src, ident, config, grace) {
                     return Judgement::Probation;
-                };
+                }
                 if rival.is_some_and(|known| known.was_heard_within(now, config.grace)) {
                     return Judgement::Probation;
                 }
@@ -278,13 +271,38 @@ impl SideLatch {
                     probation.succeed(now, src);
                     return Judgement::Latched;
                 }
-                if grace.is_zero() {
-                    return self.latch(src);
-                }
-                self.state = State::Provisional { addr: src, closes: since + config.window };
-                Judgement::Latched
+                self.latch(src)
             }
         }
+    }
+
+    /// Takes a keepalive from a host that SIP has proved: STUN, RTCP or any other datagram that is not media
+    /// (RFC 6263 §4). An endpoint that only receives opens its NAT with these. Returns whether it was learnt.
+    pub(crate) fn keepalive(&mut self, src: SocketAddr) -> bool {
+        let may_learn = !self.trusts_sdp() && !self.is_signalled_host(src);
+        let State::Learning(probation) = &mut self.state else { return false };
+        if !may_learn || probation.keepalive.is_some() || probation.sender().is_some() {
+            return false;
+        }
+        probation.keepalive = Some(src);
+        true
+    }
+
+    /// Whether `src` would become the endpoint if SRTP proved it, although learning refuses it.
+    pub(crate) fn may_move_to(&self, src: SocketAddr, usable: impl Fn(SocketAddr) -> bool) -> bool {
+        let is_other = match &self.state {
+            State::Closed => false,
+            State::Learning(probation) => probation.incumbent.is_some_and(|it| it.excludes(src)),
+            State::Latched { addr } => *addr != src,
+        };
+        is_other && may_be(self.mode.unwrap_or(Mode::Off), self.signalled, src) && usable(src)
+    }
+
+    /// The endpoint has sent the newest packet of its SRTP source from `src`.
+    pub(crate) fn move_to(&mut self, src: SocketAddr) {
+        // An endpoint that has received where it sent from does so at its new address too.
+        self.has_moved = !self.trusts_sdp() && self.destination() == self.learnt();
+        self.state = State::Latched { addr: src };
     }
 
     /// Whether a packet from `src` may be accepted, now or after learning.
@@ -297,9 +315,7 @@ impl SideLatch {
                 let mode = self.mode.unwrap_or(Mode::Off);
                 known || (usable(src) && may_be(mode, self.signalled, src))
             }
-            State::Provisional { addr, .. } | State::Latched { addr } => {
-                *addr == src || self.signalled == Some(src)
-            }
+            State::Latched { addr } => *addr == src || self.signalled == Some(src),
         }
     }
 
@@ -318,11 +334,13 @@ impl SideLatch {
         match &self.state {
             State::Closed => false,
             State::Learning(probation) => {
-                (signalled && self.trusts_sdp()) || probation.sender() == Some(src)
+                let is_early =
+                    |known: Incumbent| known.standing == Standing::Early && known.addr == src;
+                (signalled && self.trusts_sdp())
+                    || probation.sender().or(probation.keepalive) == Some(src)
+                    || probation.incumbent.is_some_and(is_early)
             }
-            State::Provisional { addr, .. } | State::Latched { addr } => {
-                *addr == src || (signalled && (self.trusts_sdp() || self.is_signalled_host(*addr)))
-            }
+            State::Latched { addr } => *addr == src || signalled,
         }
     }
 
@@ -336,6 +354,7 @@ impl SideLatch {
         match (&self.state, self.mode, self.learnt()) {
             (State::Closed, _, _) => None,
             (_, Some(Mode::Force | Mode::ForceOwnHost), Some(addr)) => Some(addr),
+            (_, _, Some(addr)) if self.has_moved => Some(addr),
             (State::Learning(probation), Some(Mode::Force), None) => probation.sender(),
             // If the learnt host is the signalled one, the peer listens on the signalled port.
             (_, _, Some(addr)) if !self.trusts_sdp() && !self.is_signalled_host(addr) => Some(addr),
@@ -349,28 +368,20 @@ impl SideLatch {
             _ if self.mode == Some(Mode::Exact) => None,
             State::Closed => None,
             State::Learning(probation) => {
-                let known = probation.incumbent?;
-                (known.standing != Standing::Outdated).then_some(known.addr)
+                let keepalive = probation.keepalive.filter(|_| probation.sender().is_none());
+                let known = probation.incumbent.filter(|it| it.standing != Standing::Outdated);
+                keepalive.or(known.map(|known| known.addr))
             }
-            State::Provisional { addr, .. } | State::Latched { addr } => Some(*addr),
-        }
-    }
-
-    /// The source that a kernel flow may match, once only signalling can change it.
-    pub(crate) fn settled(&self, now: Instant) -> Option<SocketAddr> {
-        match &self.state {
-            State::Closed => None,
-            State::Learning(_) => self.signalled.filter(|_| self.trusts_sdp()),
-            State::Provisional { addr, closes } => (now >= *closes).then_some(*addr),
             State::Latched { addr } => Some(*addr),
         }
     }
 
-    /// The time at which a provisional latch becomes final.
-    pub(crate) fn closes(&self) -> Option<Instant> {
+    /// The source that a kernel flow may match. Packets of other sources still reach userspace.
+    pub(crate) fn settled(&self) -> Option<SocketAddr> {
         match &self.state {
-            State::Provisional { closes, .. } => Some(*closes),
-            State::Closed | State::Learning(_) | State::Latched { .. } => None,
+            State::Closed => None,
+            State::Learning(_) => self.signalled.filter(|_| self.trusts_sdp()),
+            State::Latched { addr } => Some(*addr),
         }
     }
 
@@ -415,7 +426,8 @@ impl Incumbent {
     /// Whether `src` cannot take its place. An endpoint that has sent under the SDP in force can only
     /// have got another port of its NAT.
     fn excludes(self, src: SocketAddr) -> bool {
-        self.standing != Standing::Outdated && self.heard.is_some() && src.ip() != self.addr.ip()
+        let is_current = matches!(self.standing, Standing::Kept | Standing::Successor);
+        is_current && self.heard.is_some() && src.ip() != self.addr.ip()
     }
 }
 
@@ -437,16 +449,15 @@ impl Probation {
         self.incumbent.filter(|known| known.heard.is_some()).map(|known| known.addr)
     }
 
-    /// Counts a packet of a candidate. Returns the time of its first packet once it is consistent
-    /// and the grace period is over.
-    fn consistent(
+    /// Counts a packet of a candidate. Returns whether it is consistent and the grace period is over.
+    fn is_consistent(
         &mut self,
         now: Instant,
         src: SocketAddr,
         ident: Ident,
         config: &Learning,
         grace: Duration,
-    ) -> Option<Instant> {
+    ) -> bool {
         let fresh = Candidate { addr: src, ident, since: now, count: 1 };
         let known = self.candidates.iter().position(|candidate| candidate.addr == src);
         let candidate = match known.and_then(|at| self.candidates.get_mut(at)) {
@@ -467,7 +478,7 @@ impl Probation {
         };
         let needed = if ident.is_some() { config.packets } else { RAW_PACKETS };
         let waited = now.saturating_duration_since(candidate.since) >= grace;
-        (candidate.count >= needed && waited).then_some(candidate.since)
+        candidate.count >= needed && waited
     }
 
     /// Adds a candidate. If there is no space, it replaces the oldest of those with the fewest

@@ -58,7 +58,7 @@ fn off_trusts_sdp_alone() {
     }
     assert_eq!(bench.at(500, 1), Judgement::Accept);
     assert_eq!(bench.latch.destination(), Some(signalled()));
-    assert_eq!(bench.latch.settled(bench.start), Some(signalled()));
+    assert_eq!(bench.latch.settled(), Some(signalled()));
 }
 
 #[test]
@@ -95,27 +95,83 @@ fn auto_the_first_consistent_source_wins_after_the_grace() {
     assert_eq!(bench.at(220, 2), Judgement::Accept);
     assert_eq!(bench.at(220, 3), Judgement::Stranger);
     assert_eq!(bench.latch.destination(), Some(addr(2)));
-    assert_eq!(bench.latch.settled(bench.start + Duration::from_millis(2999)), None);
-    let closes = bench.start + CONFIG.window;
-    assert_eq!(bench.latch.closes(), Some(closes));
-    assert_eq!(bench.latch.settled(closes), Some(addr(2)));
+    assert_eq!(bench.latch.settled(), Some(addr(2)));
+}
+
+impl Bench {
+    /// A side whose source `from` has sent for the first five seconds.
+    fn latched(mode: Mode, from: u8) -> Bench {
+        let mut bench = Bench::new(mode);
+        for n in 0..250 {
+            bench.at(n * 20, from);
+        }
+        assert_eq!(bench.latch.settled(), Some(addr(from)));
+        bench
+    }
 }
 
 #[test]
-fn auto_a_learnt_source_gives_way_to_the_signalled_one_within_the_window_only() {
-    let mut early = Bench::new(Mode::Auto);
-    let mut late = Bench::new(Mode::Auto);
-    for bench in [&mut early, &mut late] {
-        for n in 0..=10 {
-            bench.at(n * 20, 2);
+fn a_learnt_source_gives_way_to_the_signalled_one_at_any_time() {
+    for mode in [Mode::Auto, Mode::Force, Mode::ForceOwnHost] {
+        let mut bench = Bench::latched(mode, 2);
+        assert_eq!(bench.at(60_000, 1), Judgement::Latched, "{mode:?}");
+        assert_eq!(bench.latch.destination(), Some(signalled()));
+        for n in 0..500 {
+            assert_eq!(bench.at(60_020 + n * 20, 2), Judgement::Stranger, "it cannot come back");
         }
     }
-    assert_eq!(early.at(2900, 1), Judgement::Latched);
-    assert_eq!(early.at(2920, 2), Judgement::Stranger);
-    assert_eq!(early.at(2940, 1), Judgement::Accept);
-    assert_eq!(late.at(3000, 1), Judgement::Stranger);
-    assert_eq!(late.at(3020, 2), Judgement::Accept);
-    assert_eq!(late.latch.settled(late.start), Some(addr(2)));
+}
+
+#[test]
+fn the_conversation_may_come_from_another_host_than_early_media() {
+    for (mode, ringback) in [(Mode::Auto, 1), (Mode::Auto, 2), (Mode::Force, 2)] {
+        let mut bench = Bench::latched(mode, ringback);
+        bench.latch.answered();
+        assert_eq!(bench.latch.destination(), Some(addr(ringback)), "no gap at the answer");
+        assert_eq!(bench.at(5_000, ringback), Judgement::Accept, "still in flight");
+        let judgements: Vec<_> = (1..200).map(|n| bench.at(5_000 + n * 20, 3)).collect();
+        assert!(
+            judgements[11..].iter().all(|it| matches!(it, Judgement::Accept | Judgement::Latched))
+        );
+        assert_eq!(bench.latch.settled(), Some(addr(3)), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_third_party_cannot_use_the_answer_to_replace_a_source_that_goes_on() {
+    for (mode, source) in [(Mode::Auto, 1), (Mode::Auto, 2), (Mode::Force, 2)] {
+        let mut bench = Bench::latched(mode, source);
+        bench.latch.answered();
+        for n in 0..500 {
+            // It sends a burst before each packet of the endpoint, also before the first one.
+            for _ in 0..5 {
+                assert!(matches!(
+                    bench.at(5_000 + n * 20, 3),
+                    Judgement::Probation | Judgement::Stranger
+                ));
+            }
+            bench.at(5_010 + n * 20, source);
+            assert_eq!(bench.latch.destination(), Some(addr(source)));
+        }
+        assert_eq!(bench.latch.settled(), Some(addr(source)));
+    }
+}
+
+#[test]
+fn a_keepalive_gives_a_destination_but_never_replaces_a_source_of_media() {
+    for mode in [Mode::Auto, Mode::Force] {
+        let mut bench = Bench::new(mode);
+        assert!(bench.latch.keepalive(addr(2)));
+        assert!(!bench.latch.keepalive(addr(3)), "the first one stays");
+        assert_eq!(bench.latch.destination(), Some(addr(2)));
+        assert!(bench.latch.is_endpoint(addr(2)), "its RTCP is relayed");
+        for n in 0..20 {
+            bench.at(n * 20, 4);
+        }
+        assert!(!bench.latch.keepalive(addr(2)));
+        assert_eq!(bench.latch.destination(), Some(addr(4)));
+    }
+    assert!(!Bench::new(Mode::Off).latch.keepalive(addr(2)));
 }
 
 #[test]
@@ -125,16 +181,16 @@ fn the_window_opens_with_media_not_with_signalling() {
 }
 
 #[test]
-fn force_ignores_the_signalled_address() {
+fn force_does_not_wait_for_the_signalled_address() {
     let mut bench = Bench::new(Mode::Force);
     assert_eq!(bench.latch.destination(), None, "nothing is sent before something came");
     assert_eq!(bench.at(0, 2), Judgement::Probation);
     assert_eq!(bench.at(5, 1), Judgement::Probation);
     assert_eq!(bench.at(20, 2), Judgement::Probation);
     assert_eq!(bench.at(40, 2), Judgement::Latched);
-    assert_eq!(bench.at(60, 1), Judgement::Stranger);
+    assert_eq!(bench.at(60, 3), Judgement::Stranger);
     assert_eq!(bench.latch.destination(), Some(addr(2)));
-    assert_eq!(bench.latch.settled(bench.start), Some(addr(2)));
+    assert_eq!(bench.latch.settled(), Some(addr(2)));
 }
 
 #[test]
@@ -279,19 +335,19 @@ fn what_another_node_had_latched_stays_latched() {
         bench.latch = SideLatch::default();
         bench.latch.restore(addr(9));
         bench.latch.signal(Some(signalled()), mode, false);
-        assert_eq!(bench.latch.settled(bench.start), Some(addr(9)));
+        assert_eq!(bench.latch.settled(), Some(addr(9)));
         assert_eq!(bench.at(0, 9), Judgement::Accept);
         assert_eq!(bench.at(20, 1), Judgement::Stranger, "as it was on the other node");
         // The next offer or answer is treated as usual.
         bench.latch.signal(Some(addr(3)), mode, false);
-        assert_eq!(bench.latch.settled(bench.start), None);
+        assert_eq!(bench.latch.settled(), None);
     }
     bench.latch.restore(addr(9));
     bench.latch.signal(Some(signalled()), Mode::Off, false);
-    assert_eq!(bench.latch.settled(bench.start), Some(signalled()), "SDP alone is trusted");
+    assert_eq!(bench.latch.settled(), Some(signalled()), "SDP alone is trusted");
     bench.latch.restore(addr(9));
     bench.latch.signal(Some(signalled()), Mode::Auto, true);
-    assert_eq!(bench.latch.settled(bench.start), None, "learning starts again");
+    assert_eq!(bench.latch.settled(), None, "learning starts again");
 }
 
 /// RFC 3264 §5.1: the port in SDP is where a gateway receives. It may send from another one.
@@ -316,7 +372,7 @@ fn a_gateway_may_send_from_another_port_of_its_host() {
         assert_eq!(send(SocketAddr::new(other.ip(), 4_700), 6), Judgement::Stranger);
         assert_eq!(send(addr(2), 7), Judgement::Stranger);
         assert_eq!(bench.latch.destination(), Some(signalled()), "ours go where SDP says");
-        assert_eq!(bench.latch.settled(bench.start), Some(other), "for the kernel");
+        assert_eq!(bench.latch.settled(), Some(other), "for the kernel");
         assert!(bench.latch.is_endpoint(other) && bench.latch.is_endpoint(signalled()));
     }
 }
@@ -379,7 +435,7 @@ impl Bench {
 fn a_phone_that_only_listens_gets_media_if_it_owns_the_signalled_host() {
     let mut bench = Bench::new(Mode::ForceOwnHost);
     assert_eq!(bench.latch.destination(), Some(signalled()));
-    assert_eq!(bench.latch.settled(bench.start), None, "its source is still unknown");
+    assert_eq!(bench.latch.settled(), None, "its source is still unknown");
     let mapped = SocketAddr::new(signalled().ip(), 61_000);
     for seq in 0..3 {
         bench.latch.packet(bench.start, mapped, Some((1, seq)), &CONFIG, |_| true);
@@ -399,7 +455,7 @@ fn rfc3264_8_3_1_late_packets_from_the_former_port_do_not_latch_it_again() {
             assert_eq!(bench.talk(5_002, 5_000..5_300, &config), Judgement::Accept);
             assert_eq!(bench.latch.destination().map(|to| to.port()), Some(5_002));
             bench.talk(5_002, 5_300..9_000, &config);
-            assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_002));
+            assert_eq!(bench.latch.settled().map(|src| src.port()), Some(5_002));
             assert_eq!(bench.talk(5_000, 9_000..10_000, &config), Judgement::Stranger);
         }
     }
@@ -412,7 +468,7 @@ fn a_source_that_was_on_probation_at_an_answer_may_still_change_its_port() {
     bench.latch.signal(Some(signalled()), Mode::Force, true);
     assert_eq!(bench.talk(5_000, 20..200, &CONFIG), Judgement::Accept);
     assert_eq!(bench.talk(5_002, 200..4_000, &CONFIG), Judgement::Accept);
-    assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_002));
+    assert_eq!(bench.latch.settled().map(|src| src.port()), Some(5_002));
 }
 
 #[test]
@@ -427,6 +483,6 @@ fn a_source_that_goes_on_after_an_answer_is_not_displaced() {
             assert!(matches!(judged, Judgement::Probation | Judgement::Stranger));
             assert_eq!(bench.latch.destination().map(|to| to.port()), Some(5_000));
         }
-        assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_000));
+        assert_eq!(bench.latch.settled().map(|src| src.port()), Some(5_000));
     }
 }

@@ -7,13 +7,17 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use media_crypto::srtp::GROWTH_MAX;
 use media_dsp::Header;
 use media_types::{AudioCodec, AudioFormat};
 
 pub(crate) const SENDER_REPORT: u8 = 200;
 pub(crate) const RECEIVER_REPORT: u8 = 201;
-const BLOCK: usize = 24;
+pub(crate) const TRANSPORT_FEEDBACK: u8 = 205;
+pub(crate) const PAYLOAD_FEEDBACK: u8 = 206;
+pub(crate) const BLOCK: usize = 24;
+
+/// The most bytes that the relay adds to a packet: those of SRTP, and a header extension with a MID.
+pub(crate) const GROWTH_MAX: usize = media_crypto::srtp::GROWTH_MAX + 24;
 
 /// The fields of the fixed RTP header that statistics and latching need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +107,28 @@ fn part(data: &[u8], at: usize) -> Option<(u8, Range<usize>, usize)> {
     };
     let blocks = first..end.min(first + usize::from(fixed[0] & 0x1f) * BLOCK);
     (end <= data.len()).then_some((fixed[1], blocks, end))
+}
+
+/// The parts of a compound RTCP packet. Each has at least four bytes.
+pub(crate) fn parts(data: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = data;
+    std::iter::from_fn(move || {
+        let (_, _, end) = part(rest, 0)?;
+        let (part, next) = rest.split_at_checked(end)?;
+        rest = next;
+        Some(part)
+    })
+}
+
+/// A receiver report without report blocks, which begins a compound packet that has no other report.
+pub(crate) fn empty_report(sender: u32) -> [u8; 8] {
+    let [a, b, c, d] = sender.to_be_bytes();
+    [0x80, RECEIVER_REPORT, 0, 1, a, b, c, d]
+}
+
+/// Whether a datagram belongs to a ZRTP handshake (RFC 6189 §5).
+pub(crate) fn is_zrtp(data: &[u8]) -> bool {
+    matches!(data, [0x10, _, _, _, b'Z', b'R', b'T', b'P', ..])
 }
 
 /// The report blocks in all sender and receiver reports of a compound RTCP packet.

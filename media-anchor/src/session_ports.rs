@@ -21,6 +21,8 @@ pub(crate) struct SessionPorts {
     lines: usize,
     /// Forks of the call may have DTLS keys of their own.
     pub(crate) may_fork: bool,
+    /// An offer has had its final answer.
+    pub(crate) is_answered: bool,
 }
 
 /// The ports of a stream.

@@ -2,6 +2,7 @@
 //!
 //! It keeps what the relay cannot take yet, and translates counters.
 
+use std::net::IpAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -72,6 +73,9 @@ impl MediaEvents {
                 report(session, MediaReport::Digit { side, digit })
             }
             relay::Event::DtmfSeen { session, side } => MediaEvent::Dtmf(MediaId(session.0), side),
+            relay::Event::KeyFrameNeeded { session, side } => {
+                report(session, MediaReport::KeyFrameNeeded { side })
+            }
             relay::Event::Played { session, side, began_ms, .. } => {
                 report(session, MediaReport::Played { side, began_ms })
             }
@@ -223,6 +227,28 @@ impl Anchor for ShardAnchor {
         digit: Digit,
     ) -> Result<(), MediaError> {
         self.handle.send_digit(session(id), index, side, digit)
+    }
+
+    fn prove_host(&mut self, id: MediaId, side: Side, host: IpAddr) {
+        self.handle.prove_host(session(id), side, host);
+    }
+
+    fn swap_transport(
+        &mut self,
+        id: MediaId,
+        streams: [usize; 2],
+        side: Side,
+    ) -> Result<(), MediaError> {
+        self.handle.swap_transport(session(id), streams, side)
+    }
+
+    fn request_key_frame(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+    ) -> Result<(), MediaError> {
+        self.handle.request_key_frame(session(id), index, side)
     }
 
     fn can_transcode(&self) -> bool {

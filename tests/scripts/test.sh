@@ -32,7 +32,9 @@ mkdir -p target
 computing='package(sbc-core) | package(sbc-routing) | package(sbc-sip) | package(sbc-simulation)
     | package(sbc-prepaid) | (package(sbc-cluster) & test(sim::)) | binary_id(sbc-tests::tidy)'
 # No other test in real time may run beside one of these, or both miss their time limits.
-alone='package(sbc-tests) & binary(e2e) & (test(browser) | test(soak) | (test(/^interconnect::/) - test(::one_node::)))'
+# Nodes in containers share the processor time of one control group, however many other processes compete with them.
+alone='package(sbc-tests) & ((binary(deploy) & test(/^compose::|three_containers/))
+    | (binary(e2e) & (test(browser) | test(soak) | (test(/^interconnect::/) - test(::one_node::)))))'
 
 # Every selection has the features of the workspace, so none compiles a library again.
 # Tests do not depend on the programs that they start, so cargo would leave stale ones.

@@ -74,7 +74,7 @@ impl Relay for Ours {
             local.rtp
         });
         let key = |n| MasterKey::generate(Suite::AesCm128HmacSha1_80, |bytes| bytes.fill(n));
-        let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 };
+        let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false };
         let key = self.encrypts.then(|| keys.theirs.clone());
         if self.encrypts {
             let protection = Protection { keys: Keys::Sdes(keys), ..Protection::default() };

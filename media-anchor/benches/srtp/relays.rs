@@ -146,7 +146,12 @@ fn our_call(
         let local = handle.bind(id, 0, StreamKind::Audio, side, spec).expect("binds");
         if side == Side::A {
             let ours = MasterKey::generate(suite, |bytes| bytes.fill(1));
-            let keys = Keys::Sdes(SrtpKeys { ours, theirs: key(suite), mki_len: 0 });
+            let keys = Keys::Sdes(SrtpKeys {
+                ours,
+                theirs: key(suite),
+                mki_len: 0,
+                has_plain_rtcp: false,
+            });
             let protection = Protection { keys, ..Protection::default() };
             handle.protect(id, 0, side, &protection).expect("takes it");
         }

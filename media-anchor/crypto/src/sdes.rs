@@ -13,7 +13,11 @@ pub struct Crypto {
     pub key: MasterKey,
     /// Length of the master key identifier (MKI) in each packet that this key protects, in bytes.
     pub mki_len: usize,
+    /// The line has the parameter `UNENCRYPTED_SRTCP`, which an answer repeats (§6.3.2).
+    pub has_plain_rtcp: bool,
 }
+
+const UNENCRYPTED_SRTCP: &str = "UNENCRYPTED_SRTCP";
 
 /// The reason why a line cannot be used. Other lines of the same offer may still be usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,8 +44,13 @@ impl Crypto {
         if keys.contains(';') {
             return Err(Unusable::SeveralKeys);
         }
-        if !words.all(is_harmless) {
-            return Err(Unusable::Parameter);
+        let mut has_plain_rtcp = false;
+        for parameter in words {
+            if parameter.eq_ignore_ascii_case(UNENCRYPTED_SRTCP) {
+                has_plain_rtcp = true;
+            } else if !is_harmless(parameter) {
+                return Err(Unusable::Parameter);
+            }
         }
         let (method, keys) = keys.split_once(':').ok_or(Unusable::Malformed)?;
         if !method.eq_ignore_ascii_case("inline") {
@@ -58,20 +67,27 @@ impl Crypto {
                 mki_len = len.ok_or(Unusable::Malformed)?;
             }
         }
-        Ok(Crypto { tag, key, mki_len })
+        Ok(Crypto { tag, key, mki_len, has_plain_rtcp })
     }
 
     /// The attribute value with the key in clear. A `Display` would make leaks too easy.
     pub fn expose(&self) -> Zeroizing<String> {
         let key = Zeroizing::new(BASE64.encode(self.key.expose()));
-        Zeroizing::new(format!("{} {} inline:{}", self.tag, self.key.suite().name(), *key))
+        let (tag, suite) = (self.tag, self.key.suite().name());
+        if self.has_plain_rtcp {
+            Zeroizing::new(format!("{tag} {suite} inline:{} {UNENCRYPTED_SRTCP}", *key))
+        } else {
+            Zeroizing::new(format!("{tag} {suite} inline:{}", *key))
+        }
     }
 }
 
-/// Whether a session parameter leaves the packets as they are (§6.3): only the window size hint
-/// does.
+/// Whether a session parameter leaves the packets as they are (§6.3): the hint at a window size, the
+/// default order of FEC, and a parameter that its writer has marked as optional by a dash (§6.3.7).
 fn is_harmless(parameter: &str) -> bool {
     parameter.get(..4).is_some_and(|name| name.eq_ignore_ascii_case("WSH="))
+        || parameter.eq_ignore_ascii_case("FEC_ORDER=FEC_SRTP")
+        || parameter.starts_with('-')
 }
 
 /// Decodes the key with or without its padding, which some peers leave out.
@@ -95,6 +111,14 @@ mod tests {
         assert_eq!((crypto.tag, crypto.mki_len), (1, 4));
         assert_eq!(&**crypto.expose(), format!("1 AES_CM_128_HMAC_SHA1_80 inline:{KEY}"));
         assert!(!format!("{crypto:?}").contains(KEY));
+    }
+
+    #[test]
+    fn rfc4568_6_3_unencrypted_rtcp_is_repeated_and_optional_parameters_are_not() {
+        let line = format!("1 AES_CM_128_HMAC_SHA1_80 inline:{KEY}");
+        let parameters = "-vendor=1 unencrypted_srtcp FEC_ORDER=FEC_SRTP";
+        let crypto = Crypto::parse(&format!("{line} {parameters}")).unwrap();
+        assert_eq!(**crypto.expose(), format!("{line} UNENCRYPTED_SRTCP"));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::flow_state::FlowState;
 use super::inherited::InheritedFlow;
 use super::session::{SideState, Stream};
 use super::work::Work;
-use super::{Engine, KernelStats, NO_SHARD, Output};
+use super::{Engine, KernelStats, NO_SHARD, Output, feedback};
 use crate::config::OffloadConfig;
 use crate::events::Event;
 use crate::ids::{Component, SessionId, rtcp_of};
@@ -40,13 +40,13 @@ impl Engine {
         if session.closing || session.shard == NO_SHARD || !self.kernel {
             return;
         }
-        let (mut requested, mut provisional) = (false, false);
+        let mut requested = false;
         for (index, stream) in (0u8..).zip(session.slots_mut()) {
             let Some(stream) = stream.filter(|stream| !stream.dropped) else { continue };
             let is_signalled = Side::BOTH.iter().all(|side| stream.side(*side).has_remote());
             for (from, component) in DIRECTIONS {
                 let flow_id = FlowId { session: id, stream: index, from, component };
-                let wanted = wanted(now, stream, flow_id, &offload, insight);
+                let wanted = wanted(stream, flow_id, &offload, insight);
                 if component == Component::Rtp && (is_signalled || install) {
                     let inherited = &mut stream.side_mut(from).inherited;
                     if inherited.is_outdated_by(wanted.as_ref().ok()) {
@@ -57,7 +57,6 @@ impl Engine {
                         inherited.end();
                     }
                 }
-                provisional |= stream.side(from).latch.closes().is_some_and(|at| at > now);
                 let flow = stream.side_mut(from).flow_mut(component);
                 let (change, path) = flow.steer(now, flow_id, wanted, install);
                 let total = flow.total();
@@ -74,9 +73,6 @@ impl Engine {
             }
         }
         session.had_kernel_flows |= requested;
-        if provisional && install {
-            self.settling.push_back((now + offload.settle, id));
-        }
     }
 
     /// Removes all flows of a session, or of one stream, from the kernel.
@@ -224,7 +220,6 @@ impl Engine {
 /// The flow of a direction if its packets need only new addresses and numbers, else the reason why
 /// it stays in userspace.
 pub(super) fn wanted(
-    now: Instant,
     stream: &Stream,
     id: FlowId,
     config: &OffloadConfig,
@@ -241,18 +236,18 @@ pub(super) fn wanted(
     if from.is_internal() || to.is_internal() {
         return Err(UserspaceReason::Internal);
     }
-    if from.secure.is_some() || to.secure.is_some() {
+    if from.is_transformed() || to.is_transformed() {
         return Err(UserspaceReason::Transform);
     }
     let src = match id.component {
-        Component::Rtp => rtp_source(now, from, to)?,
+        Component::Rtp => rtp_source(from, to)?,
         // The kernel cannot remove feedback.
-        Component::Rtcp if from.feedback && !to.feedback => return Err(UserspaceReason::Rtcp),
+        Component::Rtcp if feedback::is_filtered(from, to) => return Err(UserspaceReason::Rtcp),
         Component::Rtcp if stream.is_renumbered() => return Err(UserspaceReason::Rtcp),
         Component::Rtcp if stream.audio_work().is_some_and(Work::has_reporter) => {
             return Err(UserspaceReason::Rtcp);
         }
-        Component::Rtcp => rtcp_source(now, from, config)?,
+        Component::Rtcp => rtcp_source(from, config)?,
     };
     let endpoint = match id.component {
         Component::Rtp => to.latch.destination(),
@@ -309,11 +304,7 @@ fn renumbering(
     }
 }
 
-fn rtp_source(
-    now: Instant,
-    from: &SideState,
-    to: &SideState,
-) -> Result<SocketAddr, UserspaceReason> {
+fn rtp_source(from: &SideState, to: &SideState) -> Result<SocketAddr, UserspaceReason> {
     if !from.sends_to(to) {
         return Err(UserspaceReason::Direction);
     }
@@ -321,16 +312,12 @@ fn rtp_source(
     if from.rtcp_mux() && !to.rtcp_mux() {
         return Err(UserspaceReason::Rtcp);
     }
-    from.latch.settled(now).ok_or(UserspaceReason::NotLatched)
+    from.latch.settled().ok_or(UserspaceReason::NotLatched)
 }
 
-fn rtcp_source(
-    now: Instant,
-    from: &SideState,
-    config: &OffloadConfig,
-) -> Result<SocketAddr, UserspaceReason> {
+fn rtcp_source(from: &SideState, config: &OffloadConfig) -> Result<SocketAddr, UserspaceReason> {
     if config.rtcp_in_userspace || from.rtcp_mux() {
         return Err(UserspaceReason::Rtcp);
     }
-    from.latch.settled(now).and(from.rtcp_learnt).ok_or(UserspaceReason::NotLatched)
+    from.latch.settled().and(from.rtcp_learnt).ok_or(UserspaceReason::NotLatched)
 }

@@ -9,8 +9,8 @@ use media_crypto::srtp::GROWTH_MAX;
 use media_crypto::{Fingerprint, Role, fuzz, stun};
 use media_dsp::Header;
 use media_types::{
-    AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Ice, Keys, Latch, Processing,
-    Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
+    AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Feedback, Ice, Keys, Latch,
+    Processing, Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
 };
 
 use super::{At, Bound, Command, Engine, Output, Process, Protect, TICK, Verdict};
@@ -59,7 +59,8 @@ fn protect(engine: &mut Engine, now: Instant) {
             theirs: [Fingerprint::of(b"the browser's certificate")].into_iter().collect(),
             agreed: None,
         },
-        feedback: true,
+        feedback: Feedback::ALL,
+        ..Protection::default()
     };
     let protect = Box::new(Protect { protection, taken: false, offset: 0 });
     engine.command(now, Command::Protect { id: ID, stream: 0, side: Side::A, protect });
@@ -135,7 +136,7 @@ fn fuzz_processing(data: &[u8]) {
         let Some((&how, datagram)) = piece.split_first() else { continue };
         let at = port(&engine, how);
         let mut buffer = [datagram, &[0; GROWTH_MAX]].concat();
-        engine.packet(now, at, endpoint(at.side), &mut buffer, datagram.len());
+        engine.packet(now, &mut { at }, endpoint(at.side), &mut buffer, datagram.len());
         now += Duration::from_millis(u64::from(how));
         outputs(&mut engine, now);
     }
@@ -161,7 +162,7 @@ fn fuzz_handshake(data: &[u8]) {
         };
         let len = buffer.len();
         buffer.resize(len + GROWTH_MAX, 0);
-        match engine.packet(now, at, endpoint(side), &mut buffer, len) {
+        match engine.packet(now, &mut { at }, endpoint(side), &mut buffer, len) {
             Verdict::Relay { .. } => panic!("relayed without keys: {at:?} {datagram:?}"),
             Verdict::Answer { len } => {
                 assert!(side == Side::A && stun::is_stun(buffer.get(..len).unwrap_or_default()));

@@ -13,6 +13,8 @@
 //!
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
 //!   addresses and keys; `prefetch.rs`: the caches for a batch of them
+//! - `rtcp.rs`, `feedback.rs`, `video.rs`: reports; the feedback in them; video and its key frames
+//! - `bundle/`: the streams of a side that share one port
 //! - `flows.rs`: the flows in the kernel; `standby.rs`: kernel flows for calls of other nodes
 //! - `process.rs`, `work/`, `dtmf.rs`: transcoding, DTMF, playback and recording; `timers.rs`: their
 //!   timers; `mos.rs`: MOS
@@ -21,6 +23,7 @@
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`
 //!   and `flow_state.rs`
 
+mod bundle;
 #[cfg(test)]
 mod call_tests;
 mod checks;
@@ -44,24 +47,30 @@ mod packet;
 mod prefetch;
 mod process;
 mod protection;
+mod rtcp;
 mod secure;
 #[cfg(test)]
 mod secure_tests;
 mod session;
 mod source;
+#[cfg(test)]
+mod source_change_tests;
 mod sources;
 mod srtp;
 mod standby;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod video;
+#[cfg(test)]
+mod video_tests;
 mod work;
 #[cfg(test)]
 mod work_tests;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -240,6 +249,28 @@ pub(crate) enum Command {
     Settle {
         id: SessionId,
     },
+    /// The call is answered after early media, so the callee's source is learnt again.
+    Answered {
+        id: SessionId,
+    },
+    /// Keepalives from this host may latch the streams of a side.
+    ProveHost {
+        id: SessionId,
+        side: Side,
+        host: IpAddr,
+    },
+    /// Two streams exchange the ports and keys of a side.
+    SwapTransport {
+        id: SessionId,
+        streams: [u8; 2],
+        side: Side,
+    },
+    /// Asks the endpoint of a side for a key frame.
+    KeyFrame {
+        id: SessionId,
+        stream: u8,
+        side: Side,
+    },
     DropStream {
         id: SessionId,
         stream: u8,
@@ -251,7 +282,7 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether the command may start work that no incoming datagram triggers: a handshake, a
-    /// prompt, a keepalive, reports, a file, a fax or a DTMF digit.
+    /// prompt, a keepalive, reports, a file, a fax, a DTMF digit or a key frame request.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
@@ -262,7 +293,7 @@ impl Command {
                 let has_timer = play.is_some() || keepalive.is_some() || *rtcp != OwnRtcp::Never;
                 has_timer || tap.file.is_some() || t38.is_some()
             }
-            Command::Digit { .. } => true,
+            Command::Digit { .. } | Command::KeyFrame { .. } => true,
             _ => false,
         }
     }
@@ -280,6 +311,8 @@ pub(crate) enum Output {
     Release(Token),
     /// Change the DSCP of what leaves from a port.
     SetDscp(Token, Option<u8>),
+    /// A port belongs to another stream of its session from now on.
+    Reassign(Token, u8),
     /// Send a datagram that the engine has made.
     Send {
         by: Token,
@@ -467,6 +500,18 @@ impl Engine {
                 let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
                 streams.for_each(Stream::settle);
             }
+            Command::Answered { id } => {
+                let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
+                streams.for_each(|stream| stream.side_mut(Side::B).latch.answered());
+                self.changed(now, id);
+            }
+            Command::ProveHost { id, side, host } => self.prove_host(id, side, host),
+            Command::SwapTransport { id, streams, side } => self.swap_transport(id, streams, side),
+            Command::KeyFrame { id, stream, side } => {
+                if let Some(slot) = self.slot(id) {
+                    self.request_key_frame(now, slot, stream, side);
+                }
+            }
             Command::DropStream { id, stream } => self.drop_stream(now, id, stream),
             Command::Close { id } => self.close(now, id),
         }
@@ -565,9 +610,10 @@ impl Engine {
         session.signalled_at(now);
         let Some(stream) = session.stream_mut(index) else { return };
         change(stream.side_mut(side));
-        let cell = stream.cell.clone();
-        cell.side(side).latched(stream.side(side).learnt());
-        if stream.side(side).secure.is_some() {
+        stream.note_directions();
+        let is_secure = stream.side(side).secure.is_some();
+        session.publish_endpoint(index, side);
+        if is_secure {
             self.continue_handshake(now, id, index, side);
         }
         self.watch_fax(now, id, index);

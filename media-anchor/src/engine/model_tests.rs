@@ -161,7 +161,8 @@ impl World {
             Step::Bind(side, n) => self.bind(side, n),
             Step::Protect(side, keys) => {
                 let key = MasterKey::generate(Suite::AeadAes128Gcm, |bytes| bytes.fill(1));
-                let srtp = SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0 };
+                let srtp =
+                    SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0, has_plain_rtcp: false };
                 let keys = if keys { Keys::Sdes(srtp) } else { Keys::None };
                 let protection = Protection { keys, ..Protection::default() };
                 let protect = Box::new(Protect { protection, taken: false, offset: 1 });
@@ -209,7 +210,9 @@ impl World {
             side,
             component: Component::Rtp,
         };
-        if let Verdict::Relay { .. } = self.engine.packet(self.now, at, src, &mut data, 172) {
+        if let Verdict::Relay { .. } =
+            self.engine.packet(self.now, &mut { at }, src, &mut data, 172)
+        {
             self.relayed += 1;
         }
     }
@@ -257,6 +260,7 @@ impl World {
                 Output::Event { event: Event::Final { .. }, .. } => self.finals += 1,
                 Output::Event { .. }
                 | Output::Release(_)
+                | Output::Reassign(..)
                 | Output::SetDscp(..)
                 | Output::Send { .. } => {}
                 Output::Relay { .. }
@@ -308,7 +312,7 @@ proptest! {
             let Some(stream) = session else { panic!("a flow without a stream") };
             prop_assert!(Side::BOTH.iter().all(|side| stream.side(*side).secure.is_none()));
             prop_assert!(stream.side(from).sends_to(stream.side(from.other())));
-            prop_assert_eq!(stream.side(from).latch.settled(world.now), Some(flow.arrives.src));
+            prop_assert_eq!(stream.side(from).latch.settled(), Some(flow.arrives.src));
             let to = stream.side(from.other()).latch.destination();
             prop_assert_eq!(to, Some(flow.leaves.dst));
         }

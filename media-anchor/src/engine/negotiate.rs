@@ -122,7 +122,7 @@ impl Engine {
         let Some(stream) = session.stream_mut(at.stream) else { return };
         let target = stream.side(at.side).learnt();
         if at.component == Component::Rtp {
-            stream.cell.side(at.side).latched(target);
+            session.publish_endpoint(at.stream, at.side);
         }
         if let (Some(addr), Component::Rtp) = (target, at.component) {
             let stream = usize::from(at.stream);
@@ -180,7 +180,12 @@ impl Engine {
         match outcome {
             Ok(None) => Verdict::Consumed,
             Ok(Some(keys)) => {
-                let keys = SrtpKeys { ours: keys.ours, theirs: keys.theirs, mki_len: 0 };
+                let keys = SrtpKeys {
+                    ours: keys.ours,
+                    theirs: keys.theirs,
+                    mki_len: 0,
+                    has_plain_rtcp: false,
+                };
                 secure.agree(at.component, &keys);
                 if at.component == Component::Rtp {
                     let index = usize::from(at.stream);

@@ -1,20 +1,20 @@
 //! Decides whether a received datagram is relayed, consumed or dropped.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-use media_types::{COPY_STREAMS, StreamKind};
+use media_types::{COPY_STREAMS, Side, StreamKind};
 
-use super::feedback::without_feedback;
-use super::mos::KernelStats;
-use super::session::Stream;
-use super::work::Work;
+use super::session::{Session, Stream};
 use super::{At, Engine, Output, Verdict};
 use crate::events::Event;
-use crate::ids::Component;
+use crate::ids::{Component, SessionId};
 use crate::latch::{Ident, Judgement};
 use crate::rtp::{self, Packet, RtpHeader, classify};
 use crate::stats::DropReason;
+
+/// The most proved hosts of a session. The oldest one gives way, as after a phone has changed its network.
+const PROVED_HOSTS_MAX: usize = 4;
 
 /// The content of a datagram, given the kind of its stream.
 enum Content {
@@ -24,21 +24,18 @@ enum Content {
 
 impl Engine {
     /// Judges and counts one datagram received on a port: the first `len` bytes of `buffer`, which
-    /// needs [`media_crypto::srtp::GROWTH_MAX`] more bytes.
+    /// needs [`rtp::GROWTH_MAX`] more bytes. On the port of a BUNDLE group, `place` becomes the stream
+    /// that the datagram belongs to.
     pub(crate) fn packet(
         &mut self,
         now: Instant,
-        at: At,
+        place: &mut At,
         src: SocketAddr,
         buffer: &mut [u8],
         len: usize,
     ) -> Verdict {
-        let Some(session) = self.sessions.get_mut(at.slot as usize) else {
-            return Verdict::Drop(DropReason::NoPeer);
-        };
-        let Some(stream) = session.stream_mut(at.stream) else {
-            return Verdict::Drop(DropReason::NoPeer);
-        };
+        let at = *place;
+        let Some(stream) = self.stream(at) else { return Verdict::Drop(DropReason::NoPeer) };
         let data = buffer.get(..len).unwrap_or_default();
         if stream.side(at.side).negotiates(data) {
             return self.negotiate(now, at, src, buffer, len);
@@ -47,24 +44,40 @@ impl Engine {
         if COPY_STREAMS.contains(&usize::from(at.stream)) {
             return Verdict::Consumed;
         }
-        let content = match content(stream, at, data) {
-            Some(content) => content,
-            None => return stream.refuse(at, DropReason::Garbage),
-        };
-        let header = match content {
-            Content::Rtcp => {
-                let verdict = rtcp(stream, now, at, src, buffer, len, self.insight);
-                // An endpoint that is muted or holds the call may send nothing but reports.
-                // Those for a waiting room go nowhere.
-                let is_heard =
-                    matches!(verdict, Verdict::Relay { .. } | Verdict::Drop(DropReason::NoPeer));
-                if is_heard && stream.shows_life(at.side) {
-                    session.active_at = now;
-                }
-                return verdict;
+        // Nothing that arrives at the unused port of a bundled stream is authenticated.
+        if stream.side(at.side).shared_transport().is_some() {
+            return stream.refuse(at, DropReason::Source);
+        }
+        match content(stream, at, data) {
+            Some(Content::Media(header)) => self.media(now, place, src, header, buffer, len),
+            Some(Content::Rtcp) => {
+                self.learn_from_keepalive(now, at, src);
+                self.rtcp(now, at, src, buffer, len)
             }
-            Content::Media(header) => header,
+            None => {
+                self.learn_from_keepalive(now, at, src);
+                self.foreign(at, src, data)
+            }
+        }
+    }
+
+    fn media(
+        &mut self,
+        now: Instant,
+        place: &mut At,
+        src: SocketAddr,
+        header: Option<RtpHeader>,
+        buffer: &mut [u8],
+        len: usize,
+    ) -> Verdict {
+        let at = *place;
+        let Some(session) = self.sessions.get_mut(at.slot as usize) else {
+            return Verdict::Drop(DropReason::NoPeer);
         };
+        let Some(stream) = session.stream_mut(at.stream) else {
+            return Verdict::Drop(DropReason::NoPeer);
+        };
+        let data = buffer.get(..len).unwrap_or_default();
         let ident: Ident = header.map(|h| (h.ssrc, h.sequence));
         // The sender may continue with audio until it receives the answer. No fax endpoint is
         // learnt from such packets.
@@ -82,11 +95,41 @@ impl Engine {
             Ok(opened) => opened,
             Err(reason) => return stream.refuse(at, reason),
         };
-        let newly = match judgement {
-            Judgement::Accept => false,
-            Judgement::Latched => true,
+        let is_bundled = stream.side(at.side).bundle.is_some();
+        match judgement {
+            Judgement::Accept => {}
+            Judgement::Latched => self.latched(now, at, src),
             Judgement::Probation => return stream.refuse(at, DropReason::Learning),
             Judgement::Stranger => return stream.refuse(at, DropReason::Source),
+        }
+        let Some(header) = header.filter(|_| is_bundled) else {
+            return self.accepted(now, at, (header, audio), buffer, len);
+        };
+        let packet = buffer.get_mut(..len).unwrap_or_default();
+        let session = self.sessions.get_mut(at.slot as usize);
+        let Some((index, len)) = session.and_then(|it| it.demultiplex(at.side, &header, packet))
+        else {
+            return self.refuse(at, DropReason::Garbage);
+        };
+        place.stream = index;
+        self.accepted(now, *place, (Some(header), false), buffer, len)
+    }
+
+    /// Counts a decrypted packet of the endpoint, and relays or processes it. `is_audio_in_fax` is set for
+    /// RTP that still arrives after a change to T.38.
+    fn accepted(
+        &mut self,
+        now: Instant,
+        at: At,
+        (header, is_audio_in_fax): (Option<RtpHeader>, bool),
+        buffer: &mut [u8],
+        len: usize,
+    ) -> Verdict {
+        let Some(session) = self.sessions.get_mut(at.slot as usize) else {
+            return Verdict::Drop(DropReason::NoPeer);
+        };
+        let Some(stream) = session.stream_mut(at.stream) else {
+            return Verdict::Drop(DropReason::NoPeer);
         };
         // The time of the last tick is exact enough for the end of an interval.
         let jumped =
@@ -98,20 +141,22 @@ impl Engine {
         let is_new_digit = is_new_digit(stream, now, at, buffer.get(..len).unwrap_or_default());
         let processed = stream.takes_packets();
         let is_reviewed = stream.side(at.side.other()).source.needs_review();
-        let verdict =
-            if processed { Verdict::Consumed } else { media(stream, now, at, buffer, len) };
-        if !audio && matches!(verdict, Verdict::Relay { .. }) {
-            stream.side_mut(at.side.other()).unprompted = false;
-        }
         if stream.shows_life(at.side) {
             session.active_at = now;
+        }
+        let relayed =
+            if processed { Ok(Verdict::Consumed) } else { relay(session, now, at, buffer, len) };
+        let Some(stream) = session.stream_mut(at.stream) else {
+            return Verdict::Drop(DropReason::NoPeer);
+        };
+        let verdict = relayed.unwrap_or_else(|reason| stream.refuse(at, reason));
+        if let Verdict::Relay { len, .. } = verdict {
+            stream.cell.side(at.side).media(len);
+            stream.side_mut(at.side.other()).unprompted &= is_audio_in_fax;
         }
         if is_new_digit {
             let event = Event::DtmfSeen { session: session.id, side: at.side };
             self.outputs.push_back(Output::Event { shard: session.shard, event });
-        }
-        if newly {
-            self.latched(now, at, src);
         }
         if processed {
             if jumped {
@@ -124,6 +169,58 @@ impl Engine {
         verdict
     }
 
+    /// Handles a datagram that is neither RTP nor RTCP, such as ZRTP or a keepalive.
+    ///
+    /// The kernel relays do not look into datagrams. So userspace relays them too where the kernel could,
+    /// and a call behaves alike on every path.
+    fn foreign(&mut self, at: At, src: SocketAddr, data: &[u8]) -> Verdict {
+        let Some(stream) = self.stream(at) else { return Verdict::Drop(DropReason::NoPeer) };
+        let (from, to) = (stream.side(at.side), stream.side(at.side.other()));
+        let is_plain =
+            [from, to].iter().all(|side| !side.is_transformed() && !side.is_in_process());
+        // A ZRTP handshake may begin before the first packet of audio.
+        let is_endpoint =
+            from.latch.settled() == Some(src) || (rtp::is_zrtp(data) && from.latch.is_known(src));
+        let passes = at.component == Component::Rtp
+            && is_plain
+            && is_endpoint
+            && from.sends_to(to)
+            && !stream.takes_packets();
+        let (true, Some(addr), Some((by, _))) =
+            (passes, to.destination(), to.sending_port(Component::Rtp))
+        else {
+            return stream.refuse(at, DropReason::Garbage);
+        };
+        stream.cell.side(at.side).media(data.len());
+        Verdict::Relay { by, to: addr, component: Component::Rtp, len: data.len() }
+    }
+
+    pub(super) fn prove_host(&mut self, id: SessionId, side: Side, host: IpAddr) {
+        let Some(hosts) = self.session_mut(id).map(|it| &mut it.proved_hosts) else { return };
+        hosts.retain(|known| *known != (side, host));
+        if hosts.len() == PROVED_HOSTS_MAX {
+            hosts.remove(0);
+        }
+        hosts.push((side, host));
+    }
+
+    /// Latches the source of a datagram that is not media, if SIP has proved its host.
+    fn learn_from_keepalive(&mut self, now: Instant, at: At, src: SocketAddr) {
+        let Some(session) = self.sessions.get_mut(at.slot as usize) else { return };
+        if at.component != Component::Rtp || !session.proved_hosts.contains(&(at.side, src.ip())) {
+            return;
+        }
+        let Some(side) = session.stream_mut(at.stream).map(|it| it.side_mut(at.side)) else {
+            return;
+        };
+        if side.agent(Component::Rtp).is_none()
+            && self.addresses.usable(src)
+            && side.latch.keepalive(src)
+        {
+            self.latched(now, at, src);
+        }
+    }
+
     /// The endpoint of a side was found.
     pub(super) fn latched(&mut self, now: Instant, at: At, addr: SocketAddr) {
         let Some(session) = self.sessions.get_mut(at.slot as usize) else { return };
@@ -131,7 +228,7 @@ impl Engine {
         let Some(stream) = session.stream_mut(at.stream) else { return };
         let side = stream.side_mut(at.side);
         side.rtcp_learnt = side.rtcp_learnt.filter(|rtcp| rtcp.ip() == addr.ip());
-        stream.cell.side(at.side).latched(Some(addr));
+        session.publish_endpoint(at.stream, at.side);
         let stream = usize::from(at.stream);
         let event = Event::Latched { session: id, stream, side: at.side, addr };
         self.outputs.push_back(Output::Event { shard, event });
@@ -193,89 +290,32 @@ fn is_new_digit(stream: &mut Stream, now: Instant, at: At, packet: &[u8]) -> boo
         && stream.side_mut(at.side).dtmf.is_new_digit(now, header.timestamp)
 }
 
-/// Relays media from the endpoint if the direction is on.
-fn media(stream: &mut Stream, now: Instant, at: At, buffer: &mut [u8], len: usize) -> Verdict {
-    let (from, to) = (stream.side(at.side), stream.side(at.side.other()));
-    if !from.sends_to(to) {
-        return stream.refuse(at, DropReason::Direction);
-    }
-    let (Some(addr), Some((by, _))) = (to.destination(), to.sending_port(Component::Rtp)) else {
-        return stream.refuse(at, DropReason::NoPeer);
-    };
-    let packet = buffer.get_mut(..len).unwrap_or_default();
-    if stream.kind == StreamKind::Audio
-        && let Some((header, is_event)) = rtp::glance(packet)
-    {
-        match stream.side_mut(at.side.other()).source.relay(now, header, is_event) {
-            Some(sent) => sent.write_to(packet),
-            None => return Verdict::Consumed,
-        }
-    }
-    match stream.side_mut(at.side.other()).seal(Component::Rtp, buffer, len) {
-        Ok(len) => {
-            stream.cell.side(at.side).media(len);
-            Verdict::Relay { by, to: addr, component: Component::Rtp, len }
-        }
-        Err(reason) => stream.refuse(at, reason),
-    }
-}
-
-/// Relays RTCP in both directions, even on hold (RFC 3264 §5.1). RTCP never latches a host.
-fn rtcp(
-    stream: &mut Stream,
+/// Prepares media from the endpoint for the other one, if the direction is on.
+fn relay(
+    session: &mut Session,
     now: Instant,
     at: At,
-    src: SocketAddr,
     buffer: &mut [u8],
     len: usize,
-    insight: KernelStats,
-) -> Verdict {
-    let from = stream.side_mut(at.side);
-    let accepted = match (from.agent(at.component), at.component) {
-        (Some(agent), _) => agent.is_checked(src),
-        (None, Component::Rtp) => from.latch.is_endpoint(src),
-        (None, Component::Rtcp) => from.accepts_rtcp(src),
-    };
-    if !accepted {
-        return stream.refuse(at, DropReason::Source);
+) -> Result<Verdict, DropReason> {
+    let to = at.side.other();
+    let path = session.path(at.stream, to, Component::Rtp);
+    let stream = session.stream_mut(at.stream).ok_or(DropReason::NoPeer)?;
+    if !stream.side(at.side).sends_to(stream.side(to)) {
+        return Err(DropReason::Direction);
     }
+    let (by, addr) = path.ok_or(DropReason::NoPeer)?;
     let packet = buffer.get_mut(..len).unwrap_or_default();
-    let mut len = match from.open_rtcp(packet) {
-        Ok(len) => len,
-        Err(reason) => return stream.refuse(at, reason),
-    };
-    if at.component == Component::Rtcp {
-        from.learn_rtcp(src);
-    }
-    let feedback = from.feedback;
-    let packet = buffer.get_mut(..len).unwrap_or_default();
-    stream.restore_reports(at.side, packet);
-    stream.read_rtcp(now, at.side, packet, insight);
-    // T.38 has no RTCP.
-    if stream.audio_work().is_some_and(Work::is_fax) {
-        return Verdict::Consumed;
-    }
-    if let Some(work) = &mut stream.work {
-        work.note_rtcp(now, at.side, packet);
-        work.scale_reports(at.side, packet);
-    }
-    len = stream.describe_source(now, at.side, packet);
-    let to = stream.side_mut(at.side.other());
-    if feedback && !to.feedback {
-        len = without_feedback(buffer.get_mut(..len).unwrap_or_default());
-    }
-    if len == 0 {
-        return Verdict::Consumed;
-    }
-    let (Some(addr), Some((by, _))) = (to.rtcp_destination(), to.sending_port(Component::Rtcp))
-    else {
-        return stream.refuse(at, DropReason::NoPeer);
-    };
-    match to.seal(Component::Rtcp, buffer, len) {
-        Ok(len) => {
-            stream.cell.side(at.side).rtcp();
-            Verdict::Relay { by, to: addr, component: Component::Rtcp, len }
+    if stream.kind == StreamKind::Video {
+        session.adapt_video(at.stream, to, packet);
+    } else if stream.kind == StreamKind::Audio
+        && let Some((header, is_event)) = rtp::glance(packet)
+    {
+        match stream.side_mut(to).source.relay(now, header, is_event) {
+            Some(sent) => sent.write_to(packet),
+            None => return Ok(Verdict::Consumed),
         }
-        Err(reason) => stream.refuse(at, reason),
     }
+    let len = session.seal(at.stream, to, Component::Rtp, buffer, len)?;
+    Ok(Verdict::Relay { by, to: addr, component: Component::Rtp, len })
 }

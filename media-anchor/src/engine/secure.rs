@@ -26,6 +26,8 @@ pub(super) struct Secure {
     pub(super) rtp: Port,
     pub(super) rtcp: Port,
     pub(super) forks: Forks,
+    /// The SSRC of the last authentic packet from the endpoint.
+    pub(super) heard_ssrc: Option<u32>,
 }
 
 /// The SDP comes from another endpoint than the one before.
@@ -257,6 +259,11 @@ impl Secure {
     /// Whether the last RTP packet was a new one, not a possible replay.
     pub(super) fn is_fresh(&self) -> bool {
         self.rtp.srtp.as_ref().is_some_and(|srtp| srtp.receiver.is_fresh())
+    }
+
+    /// Whether the last RTP packet was ahead of all earlier ones of its source.
+    pub(super) fn is_newest(&self) -> bool {
+        self.rtp.srtp.as_ref().is_some_and(|srtp| srtp.receiver.is_newest())
     }
 
     pub(super) fn open(

@@ -7,7 +7,7 @@ use media_crypto::ice::{Candidate, Credentials, Mode, Peer};
 use media_crypto::srtp::{GROWTH_MAX, Receiver, Sender};
 use media_crypto::stun::{self, Writer};
 use media_crypto::{Fingerprint, MasterKey, Role, Suite};
-use media_types::{Ice, Keys, Latch, SrtpKeys};
+use media_types::{Feedback, Ice, Keys, Latch, SrtpKeys};
 use smallvec::SmallVec;
 
 use super::tests::{Bench, endpoint, remote};
@@ -15,11 +15,11 @@ use super::*;
 use crate::offload::{Path, UserspaceReason};
 use crate::stats::DropReason;
 
-fn nat() -> SocketAddr {
+pub(super) fn nat() -> SocketAddr {
     ([203, 0, 113, 9], 9_000).into()
 }
 
-fn rtp(sequence: u16) -> Vec<u8> {
+pub(super) fn rtp(sequence: u16) -> Vec<u8> {
     let [high, low] = sequence.to_be_bytes();
     [&[0x80, 8, high, low, 0, 0, 0, 160, 0, 0, 0, 7][..], b"some speech"].concat()
 }
@@ -31,30 +31,30 @@ fn report() -> Vec<u8> {
     report
 }
 
-fn keys(suite: Suite, ours: u8, theirs: u8) -> SrtpKeys {
+pub(super) fn keys(suite: Suite, ours: u8, theirs: u8) -> SrtpKeys {
     let key = |n| MasterKey::generate(suite, |bytes| bytes.fill(n));
-    SrtpKeys { ours: key(ours), theirs: key(theirs), mki_len: 0 }
+    SrtpKeys { ours: key(ours), theirs: key(theirs), mki_len: 0, has_plain_rtcp: false }
 }
 
-fn sdes(keys: &SrtpKeys) -> Protection {
+pub(super) fn sdes(keys: &SrtpKeys) -> Protection {
     Protection { keys: Keys::Sdes(keys.clone()), ..Protection::default() }
 }
 
 /// An endpoint with the keys that the engine has for its side.
-struct Phone {
+pub(super) struct Phone {
     sender: Sender,
     receiver: Receiver,
 }
 
 impl Phone {
-    fn new(engine: &SrtpKeys) -> Phone {
+    pub(super) fn new(engine: &SrtpKeys) -> Phone {
         Phone {
             sender: Sender::new(&engine.theirs),
             receiver: Receiver::new(&engine.ours, engine.mki_len),
         }
     }
 
-    fn seal(&mut self, packet: &[u8]) -> Vec<u8> {
+    pub(super) fn seal(&mut self, packet: &[u8]) -> Vec<u8> {
         let mut buffer = packet.to_vec();
         buffer.resize(packet.len() + GROWTH_MAX, 0);
         let len = match packet[1] {
@@ -65,7 +65,7 @@ impl Phone {
         buffer
     }
 
-    fn open(&mut self, mut packet: Vec<u8>) -> Vec<u8> {
+    pub(super) fn open(&mut self, mut packet: Vec<u8>) -> Vec<u8> {
         let len = match packet[1] {
             200..=206 => self.receiver.unprotect_rtcp(&mut packet).unwrap(),
             _ => self.receiver.unprotect_rtp(&mut packet).unwrap(),
@@ -77,7 +77,7 @@ impl Phone {
 
 impl Bench {
     /// Protects a side in a new call. Our packets keep their SSRCs.
-    fn protect(&mut self, side: Side, protection: Protection) {
+    pub(super) fn protect(&mut self, side: Side, protection: Protection) {
         self.protect_as(side, protection, false);
     }
 
@@ -89,7 +89,7 @@ impl Bench {
     }
 
     /// Sends media of `side` and returns what the other endpoint receives.
-    fn speak(&mut self, side: Side, data: &[u8]) -> Vec<u8> {
+    pub(super) fn speak(&mut self, side: Side, data: &[u8]) -> Vec<u8> {
         let (verdict, sent) = self.pass_on(side, Component::Rtp, endpoint(side), data);
         let Verdict::Relay { to, .. } = verdict else { panic!("{verdict:?}") };
         assert_eq!(to, endpoint(side.other()));
@@ -113,7 +113,7 @@ fn a_side_with_sdes_keys_talks_to_a_plain_one() {
             assert_eq!(bench.speak(Side::A, &sealed), rtp(sequence), "{suite:?}");
             let sent = bench.speak(Side::B, &rtp(sequence));
             assert_ne!(sent, rtp(sequence));
-            assert_eq!(phone.open(sent), rtp(sequence), "{suite:?}");
+            assert_eq!(phone.open(sent), rtp(sequence.wrapping_sub(1 << 15)), "{suite:?}");
         }
         let stats = bench.cell.stats();
         assert_eq!((stats.a.packets, stats.a.lost, stats.b.packets), (4, 0, 4));
@@ -286,14 +286,14 @@ fn rfc5761_reports_use_one_port_on_one_side_and_two_on_the_other() {
 #[test]
 fn rfc4585_feedback_goes_only_to_those_who_understand_it() {
     let mut bench = Bench::call(Latch::Off);
-    bench.protect(Side::A, Protection { feedback: true, ..Protection::default() });
+    bench.protect(Side::A, Protection { feedback: Feedback::ALL, ..Protection::default() });
     let nack = [0x81, 205, 0, 3, 0, 0, 0, 9, 0, 0, 0, 7, 0, 1, 0, 0];
     let both = [&report()[..], &nack].concat();
     let rtcp = SocketAddr::new(endpoint(Side::A).ip(), endpoint(Side::A).port() + 1);
     let (_, sent) = bench.pass_on(Side::A, Component::Rtcp, rtcp, &both);
     assert_eq!(sent, report());
     assert_eq!(bench.raw(Side::A, Component::Rtcp, rtcp, &nack), Verdict::Consumed);
-    bench.protect(Side::B, Protection { feedback: true, ..Protection::default() });
+    bench.protect(Side::B, Protection { feedback: Feedback::ALL, ..Protection::default() });
     let (_, sent) = bench.pass_on(Side::A, Component::Rtcp, rtcp, &both);
     assert_eq!(sent, both);
 }
@@ -407,7 +407,12 @@ fn shake(
             keys = keys.or(agreed);
         }
     }
-    keys.map(|keys| SrtpKeys { ours: keys.theirs, theirs: keys.ours, mki_len: 0 })
+    keys.map(|keys| SrtpKeys {
+        ours: keys.theirs,
+        theirs: keys.ours,
+        mki_len: 0,
+        has_plain_rtcp: false,
+    })
 }
 
 fn dtls_call(latch: Latch) -> (Bench, Identity, Identity) {
@@ -565,7 +570,7 @@ fn another_node_continues_with_agreed_keys_until_the_peer_changes() {
         theirs: [identity.fingerprint()].into_iter().collect(),
         agreed: Some(Box::new(known.clone())),
     };
-    let protection = Protection { ice: Some(ice()), keys: of(&theirs), feedback: true };
+    let protection = Protection { ice: Some(ice()), keys: of(&theirs), ..Protection::default() };
     bench.protect_as(Side::A, protection.clone(), true);
     for sequence in [1, 2] {
         let (_, sent) = bench.pass_on(Side::A, Component::Rtp, nat(), &phone.seal(&rtp(sequence)));

@@ -1,18 +1,20 @@
 //! The state of sessions, their streams and their sides.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_crypto::cache::prefetch;
 use media_crypto::ice::Agent;
-use media_types::{Latch, Remote, Side, StreamKind};
+use media_types::{Feedback, Latch, Remote, Side, StreamKind};
 
+use super::bundle::Bundled;
 use super::event_counter::EventCounter;
 use super::flow_state::FlowState;
 use super::inherited::InheritedFlow;
 use super::secure::Secure;
 use super::source::Source;
+use super::video::Video;
 use super::work::Work;
 use super::{At, Bound, Output, Token, Verdict};
 use crate::cells::StreamCell;
@@ -39,6 +41,8 @@ pub(super) struct Session {
     lines: u8,
     pub(super) closing: bool,
     pub(super) had_kernel_flows: bool,
+    /// The hosts of sides A and B that have exchanged SIP messages with us, if they may be NATs.
+    pub(super) proved_hosts: Vec<(Side, IpAddr)>,
 }
 
 pub(super) struct Stream {
@@ -64,8 +68,11 @@ pub(super) struct SideState {
     pub(super) latch: SideLatch,
     /// `None` if packets pass unchanged.
     pub(super) secure: Option<Box<Secure>>,
-    /// The endpoint understands RTCP feedback (RFC 4585).
-    pub(super) feedback: bool,
+    /// `None` unless the stream is in the endpoint's BUNDLE group.
+    pub(super) bundle: Option<Box<Bundled>>,
+    /// `None` unless the endpoint receives video that the relay can read.
+    pub(super) video: Option<Box<Video>>,
+    pub(super) feedback: Feedback,
     /// The audio that the endpoint hears.
     pub(super) source: Source,
     /// A fax endpoint that has received nothing since T.38 was signalled, and may be waiting for a
@@ -103,6 +110,7 @@ impl Session {
             lines: 0,
             closing: false,
             had_kernel_flows: false,
+            proved_hosts: Vec::new(),
         }
     }
 
@@ -118,6 +126,12 @@ impl Session {
 
     pub(super) fn stream_mut(&mut self, index: u8) -> Option<&mut Stream> {
         self.streams.get_mut(usize::from(index))?.as_deref_mut()
+    }
+
+    /// Two different streams.
+    pub(super) fn stream_pair(&mut self, indexes: [u8; 2]) -> Option<[&mut Stream; 2]> {
+        let [one, other] = self.streams.get_disjoint_mut(indexes.map(usize::from)).ok()?;
+        Some([one.as_deref_mut()?, other.as_deref_mut()?])
     }
 
     pub(super) fn stream_or_insert(
@@ -226,6 +240,7 @@ impl Stream {
             prefetch(&side.remote);
             prefetch(&side.latch);
             prefetch(&side.secure);
+            prefetch(&side.bundle);
         }
         prefetch(&from.reception);
         prefetch(&from.payload_type);
@@ -412,7 +427,21 @@ impl SideState {
     }
 
     pub(super) fn is_signalled(&self) -> bool {
-        self.signalled().or_else(|| self.agent(Component::Rtp)?.target()).is_some()
+        self.shared_transport().is_some()
+            || self.signalled().or_else(|| self.agent(Component::Rtp)?.target()).is_some()
+    }
+
+    /// Whether the relay encrypts, checks or demultiplexes the side's packets.
+    pub(super) fn is_transformed(&self) -> bool {
+        self.secure.is_some() || self.bundle.is_some()
+    }
+
+    /// Exchanges the ports of two sides, with all that is known about the endpoint behind them.
+    pub(super) fn swap_transport(&mut self, other: &mut SideState) {
+        std::mem::swap(&mut self.bound, &mut other.bound);
+        std::mem::swap(&mut self.secure, &mut other.secure);
+        std::mem::swap(&mut self.latch, &mut other.latch);
+        std::mem::swap(&mut self.rtcp_learnt, &mut other.rtcp_learnt);
     }
 
     /// The RTP address in SDP.
@@ -451,7 +480,7 @@ impl SideState {
 
     /// Whether the endpoint receives, and has an address.
     pub(super) fn is_reachable(&self) -> bool {
-        self.receives() && self.destination().is_some()
+        self.receives() && (self.destination().is_some() || self.shared_transport().is_some())
     }
 
     pub(super) fn rtcp_mux(&self) -> bool {

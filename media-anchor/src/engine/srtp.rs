@@ -14,21 +14,20 @@ impl Srtp {
     /// For keys that a handshake has just made.
     pub(super) fn new(keys: &SrtpKeys) -> Srtp {
         Srtp {
-            sender: Sender::new(&keys.ours),
+            sender: Sender::new(&keys.ours).with_own_numbers(),
             receiver: Receiver::new(&keys.theirs, keys.mki_len),
         }
     }
 
     /// For keys from signalling, which another node may have used before.
     pub(super) fn following(keys: &SrtpKeys, offset: u32) -> Srtp {
-        Srtp {
-            sender: Sender::following(&keys.ours, offset, 0),
-            receiver: Receiver::following(&keys.theirs, keys.mki_len),
-        }
+        let mut sender = Sender::following(&keys.ours, offset, 0).with_own_numbers();
+        sender.encrypt_rtcp(!keys.has_plain_rtcp);
+        Srtp { sender, receiver: Receiver::following(&keys.theirs, keys.mki_len) }
     }
 
     pub(super) fn renew_ours(&mut self, key: &MasterKey, offset: u32) {
-        self.sender = Sender::following(key, offset, self.sender.rtcp_index());
+        self.sender = Sender::following(key, offset, self.sender.rtcp_index()).with_own_numbers();
     }
 
     /// Replaces the keys that have changed.
@@ -36,6 +35,7 @@ impl Srtp {
         if former.ours != new.ours {
             self.renew_ours(&new.ours, offset);
         }
+        self.sender.encrypt_rtcp(!new.has_plain_rtcp);
         if (&former.theirs, former.mki_len) == (&new.theirs, new.mki_len) {
             self.receiver.allow_restart();
         } else {

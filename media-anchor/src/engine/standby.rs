@@ -66,7 +66,7 @@ pub(crate) fn standby_flows(
         }
         for from in [Side::A, Side::B] {
             let id = FlowId { session: call, stream: index, from, component: Component::Rtp };
-            flows.extend(wanted(now, &state, id.standby(), config, insight).ok());
+            flows.extend(wanted(&state, id.standby(), config, insight).ok());
         }
     }
     flows

@@ -176,8 +176,8 @@ impl Bench {
     ) -> (Verdict, Vec<u8>) {
         let at = At { slot: self.engine.slot(ID).unwrap_or(0), stream: 0, side, component };
         let mut buffer = data.to_vec();
-        buffer.resize(data.len() + media_crypto::srtp::GROWTH_MAX, 0);
-        let verdict = self.engine.packet(self.now, at, src, &mut buffer, data.len());
+        buffer.resize(data.len() + crate::rtp::GROWTH_MAX, 0);
+        let verdict = self.engine.packet(self.now, &mut { at }, src, &mut buffer, data.len());
         self.outputs();
         match verdict {
             Verdict::Relay { len, .. } | Verdict::Answer { len } => buffer.truncate(len),
@@ -219,7 +219,7 @@ impl Bench {
                 Output::Send { by, to, data } if data.len() == 6 => self.said.push((by, to)),
                 Output::Send { by, to, data } => self.records.push((by, to, data.into_owned())),
                 Output::Relay { by, to, data, .. } => self.records.push((by, to, data)),
-                Output::Dropped(_) => {}
+                Output::Dropped(_) | Output::Reassign(..) => {}
                 Output::Job(job) => match &mut self.jobs {
                     Some(jobs) => jobs.push_back(job),
                     None => self.engine.done(self.now, job.run()),
@@ -284,20 +284,23 @@ fn without_a_kernel_nothing_is_asked_for() {
 }
 
 #[test]
-fn a_provisional_latch_stays_until_its_window_closes() {
+fn the_signalled_address_takes_the_place_of_a_learnt_source_in_the_kernel() {
     let mut bench = Bench::call(Latch::Auto);
-    let nat = SocketAddr::from(([203, 0, 113, 9], 9_000));
+    let server = SocketAddr::from(([203, 0, 113, 9], 9_000));
     bench.packet_from(Side::B, endpoint(Side::B));
     for _ in 0..15 {
-        bench.packet_from(Side::A, nat);
+        bench.packet_from(Side::A, server);
         bench.now += Duration::from_millis(20);
     }
-    assert_eq!(bench.cell.stats().a.latched, Some(nat));
-    bench.pass(1_000);
-    assert_eq!(bench.installs(), [flow_id(Side::B)], "towards the learnt address at once");
-    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NotLatched));
-    bench.pass(2_500);
-    assert_eq!(bench.installs(), [flow_id(Side::A)]);
+    assert_eq!(bench.cell.stats().a.latched, Some(server));
+    bench.pass(10_000);
+    assert_eq!(bench.installs(), [flow_id(Side::A), flow_id(Side::B)]);
+    for side in Side::BOTH {
+        bench.outcome(FlowOutcome::Installed(flow_id(side)));
+    }
+    bench.talk();
+    assert_eq!(bench.cell.stats().a.latched, Some(endpoint(Side::A)));
+    assert_eq!(bench.changes, Side::BOTH.map(|side| FlowChange::Remove(flow_id(side))));
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub(super) const HEADROOM: usize = 64;
 
 /// Space for a payload. Encryption makes it longer.
 const BUFFER_BYTES: usize = MAX_DATAGRAM + 128;
-const _: () = assert!(BUFFER_BYTES >= MAX_DATAGRAM + media_crypto::srtp::GROWTH_MAX);
+const _: () = assert!(BUFFER_BYTES >= MAX_DATAGRAM + crate::rtp::GROWTH_MAX);
 
 /// An odd number of cache lines, so that the beginnings of all slots use all cache sets.
 const SLOT_BYTES: usize = HEADROOM + BUFFER_BYTES;

@@ -385,7 +385,7 @@ impl Relay {
     /// Passes a datagram that arrived at port `token` to the engine.
     fn judge(&mut self, now: Instant, token: Token, received: Received, batch: &mut Batch) {
         let slot = received.slot;
-        let Some(at) = self.ports.get(token as usize).map(|port| port.at) else {
+        let Some(mut at) = self.ports.get(token as usize).map(|port| port.at) else {
             return self.count_drop(DropReason::NoPeer);
         };
         let Some(buffer) = batch.buffer(slot).filter(|_| received.len <= MAX_DATAGRAM) else {
@@ -394,7 +394,7 @@ impl Relay {
             return;
         };
         let (by, to, len, relayed) =
-            match self.engine.packet(now, at, received.from, buffer, received.len) {
+            match self.engine.packet(now, &mut at, received.from, buffer, received.len) {
                 Verdict::Relay { by, to, component, len } => (by, to, len, Some((at, component))),
                 Verdict::Answer { len } => (token, received.from, len, None),
                 Verdict::Consumed => return,
@@ -584,6 +584,11 @@ impl Relay {
                 self.unwatch(token);
             }
             Output::SetDscp(token, dscp) => self.set_dscp(token, dscp),
+            Output::Reassign(token, stream) => {
+                if let Some(port) = self.ports.get_mut(token as usize) {
+                    port.at.stream = stream;
+                }
+            }
             Output::Send { by, to, data } => self.queue(by, to, &data, None),
             Output::Relay { at, by, to, data } => {
                 self.queue(by, to, &data, Some((at, Component::Rtp)));

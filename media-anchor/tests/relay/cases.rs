@@ -107,17 +107,18 @@ fn an_endpoint_whose_port_is_closed_costs_no_packet_once_it_is_open() {
 }
 
 #[test]
-fn garbage_short_rtcp_and_oversize_reach_nobody_and_are_counted() {
+fn garbage_of_strangers_short_rtcp_and_oversize_reach_nobody_and_are_counted() {
     let mut bench = Bench::new(4, 20_300..=20_399);
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, _] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
     alice.send(to_a.rtp);
     bob.receive();
-    alice.send_raw(to_a.rtp, &[]);
-    alice.send_raw(to_a.rtp, &[0x80, 200, 0, 0]);
+    let stranger = bench.endpoint(66);
+    stranger.send_raw(to_a.rtp, &[]);
+    stranger.send_raw(to_a.rtp, &[0x80, 200, 0, 0]);
     alice.send_raw(to_a.rtcp, &[0x80, 200, 0, 0]);
-    alice.send_raw(to_a.rtp, &[22, 254, 253, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    alice.send_raw(to_a.rtp, &rtcp(1));
+    stranger.send_raw(to_a.rtp, &[22, 254, 253, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    stranger.send_raw(to_a.rtp, &rtcp(1));
     let mut long = rtp(500, 1);
     long.resize(3000, 0);
     alice.send_raw(to_a.rtp, &long);

@@ -20,7 +20,7 @@ const SPEC: SideSpec = SideSpec { interface: InterfaceId(0), ipv6: false, group:
 /// A call of `alice`, who encrypts, and `bob`, as its record describes it.
 fn recorded(ports: [u16; 2], alice: &Endpoint, bob: &Endpoint) -> (SecuredStream, Sender) {
     let key = |n| MasterKey::generate(Suite::AeadAes256Gcm, |bytes| bytes.fill(n));
-    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 };
+    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false };
     let sender = Sender::new(&keys.theirs);
     let side = |endpoint: &Endpoint, port| StandbySide {
         spec: SPEC,

@@ -30,7 +30,7 @@ fn an_encrypted_endpoint_talks_to_a_plain_one() {
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, to_b] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
     let key = |n| MasterKey::generate(Suite::AeadAes256Gcm, |bytes| bytes.fill(n));
-    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 };
+    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false };
     let mut sender = Sender::new(&keys.theirs);
     let mut receiver = Receiver::new(&keys.ours, 0);
     let protection = Protection { keys: Keys::Sdes(keys), ..Protection::default() };

@@ -21,7 +21,9 @@ pub use processing::{
     AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, PacketTime, Play, PlayMode,
     Processing, T38, Transcoding,
 };
-pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
+pub use protection::{
+    Bundle, Dtmf, EventFormat, Feedback, Ice, Keys, Protection, SrtpKeys, VideoFormats,
+};
 pub use quality::{FaxReport, Interval, Mos, Quality, Tally};
 pub use recording::{
     COPY_STREAMS, Gap, PayloadMapping, RecordedFile, RecorderCopy, RecordingFault, RecordingFile,

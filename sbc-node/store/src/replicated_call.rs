@@ -362,7 +362,12 @@ fn keys_in(keys: &wire::SrtpKeys) -> Result<SrtpKeys, RecordError> {
     let key = |bytes: &[u8]| {
         suite.and_then(|suite| MasterKey::new(suite, bytes)).ok_or(RecordError::Bad("SRTP key"))
     };
-    Ok(SrtpKeys { ours: key(&keys.ours)?, theirs: key(&keys.theirs)?, mki_len: 0 })
+    Ok(SrtpKeys {
+        ours: key(&keys.ours)?,
+        theirs: key(&keys.theirs)?,
+        mki_len: 0,
+        has_plain_rtcp: false,
+    })
 }
 
 fn local_in(local: wire::Local) -> Result<Local, RecordError> {
@@ -613,7 +618,7 @@ pub(crate) mod tests {
                 tally: tally.map(Box::new),
                 agreed: agreed.map(|bytes| {
                     let key = MasterKey::new(Suite::AesCm128HmacSha1_80, &bytes).unwrap();
-                    Box::new(SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0 })
+                    Box::new(SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0, has_plain_rtcp: false })
                 }),
             }
         }

@@ -40,37 +40,66 @@ pub(super) fn rtcp_ssrc(packet: &[u8]) -> Option<u32> {
 /// source descriptions and BYE.
 pub(super) fn rename_sender(packet: &mut [u8], from: u32, to: u32) {
     for_each_part(packet, |part| {
-        rename(part, 4, |ssrc| if ssrc == from { to } else { ssrc });
+        change_word(part, 4, |ssrc| if ssrc == from { to } else { ssrc });
     });
 }
 
-/// Renames the sources that a compound RTCP packet reports on: in report blocks (RFC 3550 §6.4) and
-/// in feedback (RFC 4585 §6.1, RFC 5104 §4.2, §4.3).
-pub(super) fn rename_reported(packet: &mut [u8], name: impl Fn(u32) -> u32) {
+/// Restores the sources that a compound RTCP packet reports on: in report blocks (RFC 3550 §6.4) and
+/// in feedback (RFC 4585 §6.1, RFC 5104 §4.2, §4.3). For each SSRC, `original` returns the original one
+/// and the number to add to its sequence numbers.
+pub(super) fn restore_reported(packet: &mut [u8], original: impl Fn(u32) -> (u32, u32)) {
     const SENDER_REPORT: u8 = 200;
     const RECEIVER_REPORT: u8 = 201;
     const TRANSPORT_FEEDBACK: u8 = 205;
     const PAYLOAD_FEEDBACK: u8 = 206;
     const REPORT_BLOCK: usize = 24;
+    const NACK: usize = 1;
+    const APPLICATION_FEEDBACK: usize = 15;
+    let restore = |part: &mut [u8], at: usize| {
+        let mut gap = 0;
+        change_word(part, at, |ssrc| {
+            let restored = original(ssrc);
+            gap = restored.1;
+            restored.0
+        });
+        gap
+    };
     for_each_part(packet, |part| {
         let &mut [first, kind, ..] = part else { return };
         let count = usize::from(first & 0x1f);
-        let blocks = match kind {
-            SENDER_REPORT => 28,
-            RECEIVER_REPORT => 8,
-            TRANSPORT_FEEDBACK | PAYLOAD_FEEDBACK => {
-                rename(part, 8, &name);
-                // Feedback of these formats lists its SSRCs in entries of eight bytes.
-                let named = if kind == TRANSPORT_FEEDBACK { 3..=4 } else { 4..=6 };
-                if named.contains(&count) {
-                    (12..part.len()).step_by(8).for_each(|at| rename(part, at, &name));
-                }
-                return;
+        let len = part.len();
+        if let SENDER_REPORT | RECEIVER_REPORT = kind {
+            let blocks = if kind == SENDER_REPORT { 28 } else { 8 };
+            for at in (blocks..).step_by(REPORT_BLOCK).take(count) {
+                let gap = restore(part, at);
+                change_word(part, at + 8, |highest| highest.wrapping_add(gap));
             }
-            _ => return,
-        };
-        (0..count).for_each(|nth| rename(part, blocks + nth * REPORT_BLOCK, &name));
+        } else if let TRANSPORT_FEEDBACK | PAYLOAD_FEEDBACK = kind {
+            let gap = restore(part, 8);
+            match (kind, count) {
+                // Each entry begins with the sequence number of a lost packet.
+                (TRANSPORT_FEEDBACK, NACK) => {
+                    for at in (12..len).step_by(4) {
+                        change_word(part, at, |entry| entry.wrapping_add(gap << 16));
+                    }
+                }
+                // Feedback of these formats lists its SSRCs in entries of eight bytes.
+                (TRANSPORT_FEEDBACK, 3..=4) | (PAYLOAD_FEEDBACK, 4..=6) => {
+                    (12..len).step_by(8).for_each(|at| _ = restore(part, at));
+                }
+                (PAYLOAD_FEEDBACK, APPLICATION_FEEDBACK) if part.get(12..16) == Some(b"REMB") => {
+                    (20..len).step_by(4).for_each(|at| _ = restore(part, at));
+                }
+                _ => {}
+            }
+        }
     });
+}
+
+/// The sequence number in an extended one.
+pub(super) fn low_half(extended: u32) -> u16 {
+    let [_, _, high, low] = extended.to_be_bytes();
+    u16::from_be_bytes([high, low])
 }
 
 /// Calls `change` for each part of a compound RTCP packet.
@@ -86,9 +115,9 @@ fn for_each_part(packet: &mut [u8], mut change: impl FnMut(&mut [u8])) {
     }
 }
 
-/// Renames the SSRC at an offset, if there is one.
-fn rename(part: &mut [u8], at: usize, name: impl Fn(u32) -> u32) {
-    if let Some(ssrc) = part.get_mut(at..).and_then(|rest| rest.first_chunk_mut::<4>()) {
-        *ssrc = name(u32::from_be_bytes(*ssrc)).to_be_bytes();
+/// Changes the 32-bit word at an offset, if there is one.
+fn change_word(part: &mut [u8], at: usize, change: impl FnOnce(u32) -> u32) {
+    if let Some(word) = part.get_mut(at..).and_then(|rest| rest.first_chunk_mut::<4>()) {
+        *word = change(u32::from_be_bytes(*word)).to_be_bytes();
     }
 }

@@ -33,6 +33,8 @@ pub struct Receiver {
     search: Option<Search>,
     /// See [`Receiver::is_fresh`].
     fresh: bool,
+    /// See [`Receiver::is_newest`].
+    newest: bool,
     /// The progress under the former key of sources that have sent nothing under this one.
     before: Vec<Progress>,
     /// The source of the last packet is the last element.
@@ -86,6 +88,7 @@ impl Receiver {
             sources: SmallVec::new(),
             search: None,
             fresh: false,
+            newest: false,
             before: Vec::new(),
             rtcp_sources: SmallVec::new(),
         }
@@ -200,6 +203,12 @@ impl Receiver {
         self.fresh
     }
 
+    /// Whether the last RTP packet was ahead of all earlier ones of a known source. Neither a replayed nor a
+    /// late packet is.
+    pub fn is_newest(&self) -> bool {
+        self.newest
+    }
+
     fn open_rtp(&self, packet: &mut [u8], head: usize, at: Position) -> Result<usize, Error> {
         let end = packet.len().checked_sub(self.mki_len).ok_or(Error::Malformed)?;
         let len = end.checked_sub(self.rtp.tag_len()).filter(|len| *len >= head);
@@ -230,6 +239,7 @@ impl Receiver {
         guess: Guess,
     ) -> Result<(), Error> {
         self.fresh = self.search.is_none() || guess.index() < ROLL;
+        self.newest = false;
         let Some(at) = known else {
             if self.sources.len() >= SOURCES_MAX {
                 self.sources.remove(0);
@@ -243,7 +253,9 @@ impl Receiver {
             (Guess::Restarted(_), Some(restarted)) if restarted.taken >= SETTLED => true,
             (guess, _) => source.window.age(guess.index()) == Age::New,
         };
+        let is_ahead = guess.index() > source.current().highest;
         source.take(header.sequence, guess)?;
+        self.newest = self.fresh && is_ahead && source.current().highest == guess.index();
         self.sources[at..].rotate_left(1);
         Ok(())
     }

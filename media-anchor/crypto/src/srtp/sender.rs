@@ -6,6 +6,9 @@
 //! has used it under this key. Otherwise its packets leave under another SSRC: when it restarts its
 //! sequence numbers, when it returns after its state was dropped, and when another sender had the key
 //! or the peer before.
+//!
+//! The streams of a BUNDLE group share one sender. Each source belongs to one stream, so two streams
+//! with the same SSRC leave under different ones.
 
 use std::collections::HashSet;
 
@@ -33,6 +36,10 @@ const RTCP_STEP: u32 = 1 << 16;
 /// The distance between an SSRC and the next one that is tried in its place. It is odd, so that all
 /// SSRCs are reached.
 const STEP: u32 = 0x9e37_79b9;
+/// Our own sequence numbers begin below this, so half of all numbers lie before their rollover (RFC 4568 §6.4).
+const FIRST_SEQUENCE_LIMIT: u16 = 1 << 15;
+/// Our own sequence numbers leave out a longer jump of the plain side's (RFC 3550 §A.1).
+const DROPOUT_MAX: u64 = 3_000;
 
 /// Encrypts the packets to one side of a stream.
 pub struct Sender {
@@ -46,13 +53,18 @@ pub struct Sender {
     /// Added to each SSRC.
     offset: u32,
     rtcp_index: u32,
+    has_own_numbers: bool,
+    encrypts_rtcp: bool,
 }
 
 struct Source {
+    stream: u8,
     /// The SSRC that the plain side has chosen.
     ssrc: u32,
     /// The SSRC in the encrypted packets.
     outgoing: u32,
+    /// The plain side's extended sequence numbers are ahead of ours by this much.
+    gap: u32,
     window: Window,
     /// The last refused packets.
     refused: Run,
@@ -86,7 +98,23 @@ impl Sender {
             used: HashSet::new(),
             offset,
             rtcp_index: rtcp_index.saturating_add(RTCP_STEP),
+            has_own_numbers: false,
+            encrypts_rtcp: true,
         }
+    }
+
+    /// Keeps the next rollover of the sequence numbers far away from a receiver's first packet.
+    ///
+    /// A receiver assumes that the rollover counter of its first packet is 0 (RFC 3711 §3.3.1). A phone that
+    /// ignores early media could otherwise miss a rollover, and then decrypt nothing.
+    #[must_use]
+    pub fn with_own_numbers(self) -> Sender {
+        Sender { has_own_numbers: true, ..self }
+    }
+
+    /// Sets whether RTCP is encrypted, or only authenticated.
+    pub fn encrypt_rtcp(&mut self, encrypts: bool) {
+        self.encrypts_rtcp = encrypts;
     }
 
     pub fn suite(&self) -> Suite {
@@ -103,12 +131,23 @@ impl Sender {
 
     /// Encrypts the RTP packet in `buffer[..len]` and returns its new length.
     pub fn protect_rtp(&mut self, buffer: &mut [u8], len: usize) -> Result<usize, Error> {
+        self.protect_rtp_of(0, buffer, len)
+    }
+
+    /// Like [`Sender::protect_rtp`], for one of several streams.
+    pub fn protect_rtp_of(
+        &mut self,
+        stream: u8,
+        buffer: &mut [u8],
+        len: usize,
+    ) -> Result<usize, Error> {
         let header = buffer.get(..len).and_then(packet::header).ok_or(Error::Malformed)?;
         let end = len + self.rtp.tag_len();
         let (packet, tag) = split(buffer, len, end)?;
-        let at = self.next(header.ssrc, header.sequence)?;
-        if let Some(field) = packet.get_mut(8..12) {
-            field.copy_from_slice(&at.ssrc.to_be_bytes());
+        let at = self.next(stream, header.ssrc, header.sequence)?;
+        if let Some(fixed) = packet.first_chunk_mut::<12>() {
+            fixed[2..4].copy_from_slice(&at.index.to_be_bytes()[6..]);
+            fixed[8..].copy_from_slice(&at.ssrc.to_be_bytes());
         }
         let (head, payload) = packet.split_at_mut(header.len);
         match &self.rtp {
@@ -124,19 +163,29 @@ impl Sender {
 
     /// Encrypts the RTCP packet in `buffer[..len]` and returns its new length.
     pub fn protect_rtcp(&mut self, buffer: &mut [u8], len: usize) -> Result<usize, Error> {
+        self.protect_rtcp_of(0, buffer, len)
+    }
+
+    /// Like [`Sender::protect_rtcp`], for one of several streams.
+    pub fn protect_rtcp_of(
+        &mut self,
+        stream: u8,
+        buffer: &mut [u8],
+        len: usize,
+    ) -> Result<usize, Error> {
         let ssrc = buffer.get(..len).and_then(packet::rtcp_ssrc).ok_or(Error::Malformed)?;
         let end = len + self.rtcp.tag_len() + 4;
         let (packet, trailer) = split(buffer, len, end)?;
         if self.rtcp_index > RTCP_INDEX_MAX {
             return Err(Error::Exhausted);
         }
-        self.rename(packet);
-        let outgoing = self.outgoing(ssrc);
+        self.rename(stream, packet);
+        let outgoing = self.outgoing(stream, ssrc);
         let at = Position { ssrc: outgoing, index: u64::from(self.rtcp_index) };
         // The highest bit marks the packet as encrypted.
-        let index = (self.rtcp_index | 1 << 31).to_be_bytes();
+        let index = (self.rtcp_index | u32::from(self.encrypts_rtcp) << 31).to_be_bytes();
         self.rtcp_index += 1;
-        let (head, body) = packet.split_at_mut(RTCP_HEADER);
+        let (head, body) = packet.split_at_mut(if self.encrypts_rtcp { RTCP_HEADER } else { len });
         match &self.rtcp {
             Cipher::Cm(cm) => {
                 cm.apply(at, body);
@@ -145,9 +194,7 @@ impl Sender {
                 cm.write_tag(packet, index, tag);
             }
             Cipher::Gcm(gcm) => {
-                let mut aad = [0; RTCP_HEADER + 4];
-                aad[..RTCP_HEADER].copy_from_slice(head);
-                aad[RTCP_HEADER..].copy_from_slice(&index);
+                let aad: SmallVec<[u8; 16]> = head.iter().chain(&index).copied().collect();
                 let (tag, place) = trailer.split_at_mut(16);
                 tag.copy_from_slice(&gcm.seal(at, &aad, body)?);
                 place.copy_from_slice(&index);
@@ -158,25 +205,41 @@ impl Sender {
 
     /// Rewrites the sender's SSRC in an RTCP packet to match its outgoing RTP packets. Use it for
     /// RTCP that another [`Sender`] encrypts.
-    pub fn rename(&self, packet: &mut [u8]) {
-        let source = packet::rtcp_ssrc(packet).map(|ssrc| (ssrc, self.outgoing(ssrc)));
+    pub fn rename(&self, stream: u8, packet: &mut [u8]) {
+        let source = packet::rtcp_ssrc(packet).map(|ssrc| (ssrc, self.outgoing(stream, ssrc)));
         if let Some((ssrc, outgoing)) = source.filter(|(ssrc, outgoing)| ssrc != outgoing) {
             packet::rename_sender(packet, ssrc, outgoing);
         }
     }
 
-    /// The SSRC in encrypted packets of a source.
-    fn outgoing(&self, ssrc: u32) -> u32 {
-        let source = self.sources.iter().find(|s| s.ssrc == ssrc);
-        source.map_or(ssrc.wrapping_add(self.offset), |s| s.outgoing)
+    fn source(&self, stream: u8, ssrc: u32) -> Option<&Source> {
+        self.sources.iter().map(Box::as_ref).find(|s| s.stream == stream && s.ssrc == ssrc)
     }
 
-    /// Restores the SSRCs that the plain side has chosen in a decrypted RTCP packet of the peer, which
-    /// reports on the SSRCs that it receives.
+    fn source_sent_as(&self, outgoing: u32) -> Option<&Source> {
+        self.sources.iter().map(Box::as_ref).find(|source| source.outgoing == outgoing)
+    }
+
+    /// The SSRC in encrypted packets of a source.
+    fn outgoing(&self, stream: u8, ssrc: u32) -> u32 {
+        self.source(stream, ssrc).map_or(ssrc.wrapping_add(self.offset), |s| s.outgoing)
+    }
+
+    /// The stream whose packets the peer receives under an SSRC.
+    pub fn stream_of(&self, outgoing: u32) -> Option<u8> {
+        self.source_sent_as(outgoing).map(|source| source.stream)
+    }
+
+    /// The sequence number under which the peer knows a packet of the plain side.
+    pub fn sequence_of(&self, stream: u8, ssrc: u32, sequence: u16) -> u16 {
+        self.source(stream, ssrc).map_or(sequence, |source| source.own_sequence(sequence))
+    }
+
+    /// Restores the plain side's SSRCs and sequence numbers in a decrypted RTCP packet of the peer, which
+    /// reports on the packets that it receives.
     pub fn restore_reported(&self, packet: &mut [u8]) {
-        packet::rename_reported(packet, |ssrc| {
-            let source = self.sources.iter().rev().find(|s| s.outgoing == ssrc);
-            source.map_or(ssrc, |s| s.ssrc)
+        packet::restore_reported(packet, |ssrc| {
+            self.source_sent_as(ssrc).map_or((ssrc, 0), |source| (source.ssrc, source.gap))
         });
     }
 
@@ -186,13 +249,13 @@ impl Sender {
     }
 
     /// The SSRC and index for the next packet of a source. Marks the index as used.
-    pub(super) fn next(&mut self, ssrc: u32, sequence: u16) -> Result<Position, Error> {
-        let known = self.sources.iter().position(|s| s.ssrc == ssrc);
+    pub(super) fn next(&mut self, stream: u8, ssrc: u32, sequence: u16) -> Result<Position, Error> {
+        let known = self.sources.iter().position(|s| s.stream == stream && s.ssrc == ssrc);
         if let Some(at) = known.filter(|at| at + 1 < self.sources.len()) {
             self.sources[at..].rotate_left(1);
         }
         if let Some(source) = self.sources.last_mut().filter(|_| known.is_some())
-            && let Next::Index(index) = source.next(sequence)?
+            && let Next::Index(index) = source.next(sequence, self.has_own_numbers)?
         {
             return Ok(Position { ssrc: source.outgoing, index });
         }
@@ -202,9 +265,11 @@ impl Sender {
         } else if self.sources.len() >= SOURCES_MAX {
             self.sources.remove(0);
         }
-        let index = u64::from(sequence);
+        let first = if self.has_own_numbers { sequence % FIRST_SEQUENCE_LIMIT } else { sequence };
+        let gap = u32::from(sequence - first);
+        let index = u64::from(first);
         let (window, refused) = (Window::from(index), Run::default());
-        self.sources.push(Box::new(Source { ssrc, outgoing, window, refused }));
+        self.sources.push(Box::new(Source { stream, ssrc, outgoing, gap, window, refused }));
         Ok(Position { ssrc: outgoing, index })
     }
 
@@ -222,8 +287,18 @@ impl Sender {
 }
 
 impl Source {
-    fn next(&mut self, sequence: u16) -> Result<Next, Error> {
-        let index = estimate(self.window.highest, sequence);
+    fn own_sequence(&self, sequence: u16) -> u16 {
+        sequence.wrapping_sub(packet::low_half(self.gap))
+    }
+
+    fn next(&mut self, sequence: u16, has_own_numbers: bool) -> Result<Next, Error> {
+        let highest = self.window.highest;
+        let mut index = estimate(highest, self.own_sequence(sequence));
+        if has_own_numbers && index > highest + DROPOUT_MAX {
+            let skipped = u32::try_from(index - highest - 1).map_err(|_| Error::Exhausted)?;
+            self.gap = self.gap.wrapping_add(skipped);
+            index = highest + 1;
+        }
         let enough = match self.window.age(index) {
             Age::New => {
                 self.window.take(index);

@@ -314,9 +314,9 @@ fn another_sender_to_the_same_peer_uses_other_ssrcs() {
 #[test]
 fn a_key_protects_a_bounded_number_of_sources() {
     let (mut sender, _) = pair(Suite::AesCm128HmacSha1_80);
-    let refused = (0..5_000).find(|ssrc| sender.next(*ssrc, 1).is_err());
+    let refused = (0..5_000).find(|ssrc| sender.next(0, *ssrc, 1).is_err());
     assert_eq!(refused, Some(4_096));
-    assert!(sender.next(4_095, 2).is_ok(), "known sources go on");
+    assert!(sender.next(0, 4_095, 2).is_ok(), "known sources go on");
 }
 
 #[test]
@@ -341,7 +341,7 @@ proptest! {
         for (source, far, from, len) in runs {
             for sequence in from..from + len {
                 let ssrc = source.wrapping_mul(0x9e37_79b9);
-                if let Ok(at) = sender.next(ssrc, far * 20_000 + sequence) {
+                if let Ok(at) = sender.next(0, ssrc, far * 20_000 + sequence) {
                     prop_assert!(used.insert((at.ssrc, at.index)), "{source} {sequence}");
                 }
             }

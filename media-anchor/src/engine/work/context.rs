@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use media_crypto::srtp::GROWTH_MAX;
 use media_dsp::Header;
 use media_types::{Side, StreamKind};
 
@@ -15,6 +14,7 @@ use crate::clock::Clock;
 use crate::events::Event;
 use crate::ids::{Component, SessionId};
 use crate::rtp;
+use crate::rtp::GROWTH_MAX;
 use crate::services::Services;
 use crate::stats::DropReason;
 
@@ -135,15 +135,8 @@ impl StreamContext<'_> {
     }
 
     /// Sends RTCP of our own. It flows on hold too (RFC 3264 §5.1).
-    pub(super) fn send_rtcp(&mut self, to: Side, mut data: Vec<u8>) -> Option<()> {
-        let side = self.stream()?.side_mut(to);
-        let to = side.rtcp_destination()?;
-        let (by, _) = side.sending_port(Component::Rtcp)?;
-        let len = data.len();
-        data.resize(len + GROWTH_MAX, 0);
-        let len = side.seal(Component::Rtcp, &mut data, len).ok()?;
-        data.truncate(len);
-        self.outputs.push_back(Output::Send { by, to, data: data.into() });
+    pub(super) fn send_rtcp(&mut self, to: Side, data: Vec<u8>) -> Option<()> {
+        self.outputs.push_back(self.session.own_rtcp(self.index, to, data)?);
         Some(())
     }
 
@@ -159,12 +152,11 @@ impl StreamContext<'_> {
         if stream.kind != StreamKind::Audio || !stream.side(to).receives() {
             return Err(DropReason::Direction);
         }
-        let side = stream.side_mut(to);
-        let destination = side.destination().ok_or(DropReason::NoPeer)?;
-        let (by, _) = side.sending_port(Component::Rtp).ok_or(DropReason::NoPeer)?;
+        let (by, destination) =
+            self.session.path(index, to, Component::Rtp).ok_or(DropReason::NoPeer)?;
         let len = data.len();
         data.resize(len + GROWTH_MAX, 0);
-        let len = side.seal(Component::Rtp, data, len)?;
+        let len = self.session.seal(index, to, Component::Rtp, data, len)?;
         data.truncate(len);
         Ok((by, destination))
     }

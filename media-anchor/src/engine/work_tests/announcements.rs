@@ -160,7 +160,7 @@ fn a_delayed_thread_sends_no_burst_and_a_closed_call_nothing() {
 #[test]
 fn a_prompt_is_encrypted_for_its_endpoint_and_waits_for_it_to_receive() {
     let key = |n| MasterKey::generate(Suite::AeadAes256Gcm, |bytes| bytes.fill(n));
-    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 };
+    let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false };
     let mut receiver = Receiver::new(&keys.ours, 0);
     let mut call = Call::new(KernelStats::Packets);
     let protection = Protection { keys: Keys::Sdes(keys), ..Protection::default() };

@@ -131,7 +131,7 @@ fn rfc5761_reports_are_encrypted_and_go_to_the_port_that_sdp_names() {
     {
         let [ours, theirs] = [1, 2].map(|n| MasterKey::generate(suite, |bytes| bytes.fill(n)));
         let mut receiver = srtp::Receiver::new(&ours, 0);
-        let keys = Keys::Sdes(SrtpKeys { ours, theirs, mki_len: 0 });
+        let keys = Keys::Sdes(SrtpKeys { ours, theirs, mki_len: 0, has_plain_rtcp: false });
         let protection = Protection { keys, ..Protection::default() };
         let protect = Box::new(Protect { protection, taken: true, offset: 1_001 });
         let mut call = Call::new(KernelStats::Packets);

@@ -142,7 +142,8 @@ fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
     let at = At { slot: 0, stream: 8, side: Side::B, component: Component::Rtp };
     for _ in 0..31 {
         let mut packet = same.packet().unwrap();
-        let verdict = call.bench.engine.packet(call.bench.now, at, RECORDER, &mut packet, 172);
+        let verdict =
+            call.bench.engine.packet(call.bench.now, &mut { at }, RECORDER, &mut packet, 172);
         assert_eq!(verdict, Verdict::Consumed);
         call.run(1_000);
     }

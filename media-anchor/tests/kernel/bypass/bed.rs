@@ -40,7 +40,12 @@ pub(super) fn key(suite: Suite, number: u8) -> MasterKey {
 }
 
 pub(super) fn protection(suite: Suite) -> Protection {
-    let keys = Keys::Sdes(SrtpKeys { ours: key(suite, 1), theirs: key(suite, 2), mki_len: 0 });
+    let keys = Keys::Sdes(SrtpKeys {
+        ours: key(suite, 1),
+        theirs: key(suite, 2),
+        mki_len: 0,
+        has_plain_rtcp: false,
+    });
     Protection { keys, ..Protection::default() }
 }
 

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
@@ -262,6 +262,26 @@ pub trait Anchor: Any {
     ) -> Result<(), MediaError> {
         Err(MediaError::Unknown)
     }
+
+    /// Lets keepalives from `host` latch the streams of a side. The host has exchanged SIP messages with us.
+    fn prove_host(&mut self, _id: MediaId, _side: Side, _host: IpAddr) {}
+
+    /// Moves the ports of a BUNDLE group, with their ICE session and keys, from the first of two bound
+    /// streams to the second. The first stream gets the ports of the second.
+    fn swap_transport(
+        &mut self,
+        id: MediaId,
+        streams: [usize; 2],
+        side: Side,
+    ) -> Result<(), MediaError>;
+
+    /// Asks the endpoint of a side for a key frame by RTCP.
+    fn request_key_frame(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+    ) -> Result<(), MediaError>;
 
     /// Whether the relay has the capacity to transcode another call.
     fn can_transcode(&self) -> bool {

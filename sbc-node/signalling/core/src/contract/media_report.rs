@@ -11,6 +11,8 @@ use crate::media::{AudioCodec, Digit, Interval, Side};
 pub enum MediaReport {
     /// The endpoint of a side has sent a DTMF digit.
     Digit { side: Side, digit: Digit },
+    /// The other side needs a key frame, and this side takes no such request by RTCP.
+    KeyFrameNeeded { side: Side },
     /// The playback to a side that began at this time has ended.
     Played { side: Side, began_ms: u64 },
     /// The audio from sides A and B in the last 10 s.

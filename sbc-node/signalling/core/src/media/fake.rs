@@ -59,6 +59,10 @@ pub struct Port {
     /// The RTP source that the endpoint hears.
     pub source: Option<SourceCheckpoint>,
     pub tally: Tally,
+    /// The number of key frames that the endpoint was asked for.
+    pub key_frame_requests: usize,
+    /// The last host whose keepalives may latch the side.
+    pub proved_host: Option<IpAddr>,
 }
 
 impl Port {
@@ -329,6 +333,44 @@ impl Anchor for FakeAnchor {
     ) -> Result<(), MediaError> {
         self.port((id, index, side)).ok_or(MediaError::Unknown)?;
         self.digits.push(((id, index, side), digit.key()));
+        Ok(())
+    }
+
+    fn prove_host(&mut self, id: MediaId, side: Side, host: IpAddr) {
+        let ports = self.sessions.get_mut(&id).into_iter().flatten();
+        ports
+            .filter(|((_, of), _)| *of == side)
+            .for_each(|(_, port)| port.proved_host = Some(host));
+    }
+
+    fn swap_transport(
+        &mut self,
+        id: MediaId,
+        [one, other]: [usize; 2],
+        side: Side,
+    ) -> Result<(), MediaError> {
+        if self.is_stateless {
+            return Ok(());
+        }
+        let ports = [one, other].map(|index| self.port((id, index, side)).cloned());
+        let [Some(first), Some(second)] = ports else { return Err(MediaError::Unknown) };
+        for (index, Port { spec, local, protection, handshake, .. }) in
+            [(one, second), (other, first)]
+        {
+            let port = self.entry((id, index, side))?;
+            (port.spec, port.local, port.protection, port.handshake) =
+                (spec, local, protection, handshake);
+        }
+        Ok(())
+    }
+
+    fn request_key_frame(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+    ) -> Result<(), MediaError> {
+        self.port_mut((id, index, side)).ok_or(MediaError::Unknown)?.key_frame_requests += 1;
         Ok(())
     }
 

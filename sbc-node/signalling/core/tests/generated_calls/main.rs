@@ -25,6 +25,7 @@
 mod bandwidth;
 mod bot;
 mod bot_steps;
+mod bundle;
 mod charging_vector;
 mod chat;
 mod coverage;

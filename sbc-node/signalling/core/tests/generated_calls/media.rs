@@ -42,6 +42,12 @@ impl World {
 
     /// The relay's port for a stream. With direct media, that is the one between the same two peers.
     fn relay_port(&self, stream: Agreed<'_>) -> Option<(Place, &sbc_core::media::fake::Port)> {
+        if let Some((index, address)) = stream.bundled {
+            let ((id, transport, side), _) = self.relay.find(address)?;
+            let port = self.relay.port((id, index, side))?;
+            let is_joined = usize::from(port.protection.bundle.as_ref()?.transport) == transport;
+            return is_joined.then_some(((id, index, side), port));
+        }
         self.relay.find(stream.sbc.address).or_else(|| {
             let peer_at = |place| self.relay.port(place)?.remote?.rtp;
             let sessions = self.relay.sessions.iter();
@@ -106,14 +112,15 @@ impl Media {
         let Some(audio) = audio.filter(|audio| audio.scheme() == Scheme::Dtls) else {
             return Ok(());
         };
-        let Some((place, port)) = world.relay.find(audio.sbc.address) else { return Ok(()) };
-        let port = Port(port);
+        let address = audio.bundled.map_or(audio.sbc.address, |(_, address)| address);
+        let Some((place, port)) = world.relay.find(address) else { return Ok(()) };
+        let port = Port(port, port);
         let Keys::Dtls { role, theirs, .. } = &port.protection.keys else {
             fail!("the relay does not expect DTLS");
         };
         ensure!((*role == Role::Server) == audio.is_dtls_client(), "both ends have one DTLS role");
         ensure!(theirs.contains(&Fingerprint::of(CERTIFICATE)), "the relay lacks a fingerprint");
-        let parameters = format!("{role:?} {} {}", audio.sbc.address, audio.sbc.association);
+        let parameters = format!("{role:?} {address} {}", audio.sbc.association);
         let before = self.associations.iter().rfind(|association| association.leg == leg);
         let goes_on = before.is_some_and(|before| {
             before.parameters == parameters || port.keys().is_ok_and(|k| k == Some(&before.keys))
@@ -124,7 +131,7 @@ impl Media {
         self.handshakes += 1;
         let [ours, theirs] = [self.handshakes, !self.handshakes]
             .map(|byte| MasterKey::generate(Suite::ALL[0], |bytes| bytes.fill(byte)));
-        let keys = SrtpKeys { ours, theirs, mki_len: 0 };
+        let keys = SrtpKeys { ours, theirs, mki_len: 0, has_plain_rtcp: false };
         self.associations.push(Association { leg, parameters, keys: keys.clone() });
         world.relay.port_mut(place).expect("a port").handshake = Some(keys.clone());
         let (session, stream, side) = place;
@@ -146,7 +153,8 @@ impl Media {
                 stream.sbc.address
             );
         };
-        let port = Port(port);
+        let transport = stream.bundled.and_then(|(_, address)| world.relay.find(address));
+        let port = Port(port, transport.map_or(port, |(_, transport)| transport));
         let address: Option<SocketAddr> = port.remote.and_then(|remote| remote.rtp);
         ensure!(
             address == Some(stream.own.address),

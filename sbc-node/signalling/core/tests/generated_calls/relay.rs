@@ -53,9 +53,9 @@ pub(crate) enum Dtmf {
     Info,
 }
 
-/// The orders for one side of a stream.
+/// The orders for one side of a stream, and those of the side whose transport it uses.
 #[derive(Clone, Copy)]
-pub(crate) struct Port<'a>(pub(crate) &'a fake::Port);
+pub(crate) struct Port<'a>(pub(crate) &'a fake::Port, pub(crate) &'a fake::Port);
 
 impl Deref for Port<'_> {
     type Target = fake::Port;
@@ -68,10 +68,11 @@ impl Deref for Port<'_> {
 impl Port<'_> {
     /// The keys with which the relay ends SRTP here; `None` if packets pass unchanged.
     pub(crate) fn keys(&self) -> Checked<Option<&SrtpKeys>> {
-        match &self.protection.keys {
+        let Port(_, transport) = self;
+        match &transport.protection.keys {
             Keys::None => Ok(None),
             Keys::Sdes(keys) => Ok(Some(keys)),
-            Keys::Dtls { agreed, .. } => match self.handshake.as_ref().or(agreed.as_deref()) {
+            Keys::Dtls { agreed, .. } => match transport.handshake.as_ref().or(agreed.as_deref()) {
                 Some(keys) => Ok(Some(keys)),
                 None => fail!("the relay waits for a DTLS handshake that does not come"),
             },

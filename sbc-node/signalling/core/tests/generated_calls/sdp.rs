@@ -138,6 +138,9 @@ pub(crate) struct Stream {
     pub(crate) setup: Option<String>,
     /// `a=tls-id` and `a=ice-ufrag`: a change of either allows a new DTLS handshake.
     pub(crate) association: String,
+    pub(crate) mid: Option<String>,
+    /// The place in the BUNDLE group.
+    pub(crate) rank: Option<usize>,
     pub(crate) qos: Option<Qos>,
     /// `a=path` of MSRP.
     pub(crate) path: String,
@@ -163,6 +166,8 @@ impl Stream {
             fingerprint: None,
             setup: None,
             association: String::new(),
+            mid: None,
+            rank: None,
             qos: None,
             path: String::new(),
         }
@@ -211,6 +216,7 @@ impl Stream {
                 qos.remote |= value == "qos remote sendrecv";
             }
             "path" => value.clone_into(&mut self.path),
+            "mid" => self.mid = Some(value.to_owned()),
             "setup" => self.setup = Some(value.to_owned()),
             "tls-id" | "ice-ufrag" => self.association.push_str(value),
             _ => {}
@@ -294,6 +300,9 @@ impl Stream {
         if let (Some(fingerprint), Some(setup)) = (&self.fingerprint, &self.setup) {
             write!(out, "a=fingerprint:{fingerprint}\r\na=setup:{setup}\r\na=rtcp-mux\r\n")?;
         }
+        if let Some(mid) = &self.mid {
+            write!(out, "a=mid:{mid}\r\n")?;
+        }
         if let Some(Qos { local, remote }) = self.qos {
             for (end, is_reserved) in [("local", local), ("remote", remote)] {
                 let way = if is_reserved { "sendrecv" } else { "none" };
@@ -324,8 +333,15 @@ impl Sdp {
         };
         let mut session = Stream::new(Kind::Audio, SocketAddr::from(([0; 4], 0)), "");
         session.read_lines(head)?;
-        let streams =
+        let mut streams: Vec<Stream> =
             sections.map(|lines| Stream::read(lines, &session)).collect::<Checked<_>>()?;
+        let group = head.iter().find_map(|line| line.strip_prefix("a=group:BUNDLE "));
+        for (rank, mid) in group.into_iter().flat_map(|mids| mids.split(' ')).enumerate() {
+            let named =
+                streams.iter_mut().find(|it| it.is_active() && it.mid.as_deref() == Some(mid));
+            let Some(stream) = named else { fail!("a group names no active stream", "{mid}") };
+            stream.rank = Some(rank);
+        }
         Ok(Sdp { origin: (words[..2].join(" "), words[3..].join(" ")), version, streams })
     }
 
@@ -333,6 +349,13 @@ impl Sdp {
         let Sdp { origin: (name, address), version, streams } = self;
         let mut out =
             format!("v=0\r\no={name} {version} {address}\r\ns=-\r\nc=IN IP4 {ip}\r\nt=0 0\r\n");
+        let mut group: Vec<_> =
+            streams.iter().filter_map(|it| it.rank.zip(it.mid.as_deref())).collect();
+        group.sort_unstable();
+        if !group.is_empty() {
+            let mids: Vec<&str> = group.into_iter().map(|(_, mid)| mid).collect();
+            out += &format!("a=group:BUNDLE {}\r\n", mids.join(" "));
+        }
         for stream in streams {
             stream.write(&mut out).expect("a string takes any text");
         }
@@ -355,6 +378,9 @@ impl fmt::Display for Sdp {
             }
             if let Some(setup) = &stream.setup {
                 write!(f, " {setup}")?;
+            }
+            if let Some(rank) = stream.rank {
+                write!(f, " bundle{rank}")?;
             }
             if !stream.sends || !stream.receives {
                 write!(f, " {}", stream.direction())?;

@@ -7,10 +7,10 @@ use data_encoding::BASE64;
 use sbc_core::media::Fingerprint;
 use sha2::{Digest, Sha512};
 
-use crate::chat;
 use crate::fault::{Checked, ensure, fail};
 use crate::script::{Change, Feature, Party};
 use crate::sdp::{Codec, Crypto, Format, Key, Kind, Qos, Sdp, Stream};
+use crate::{bundle, chat};
 
 /// The certificate of every peer with DTLS.
 pub(crate) const CERTIFICATE: &[u8] = b"a peer's certificate";
@@ -63,6 +63,8 @@ impl Scheme {
 pub(crate) struct Agreed<'a> {
     pub(crate) own: &'a Stream,
     pub(crate) sbc: &'a Stream,
+    /// The `m=` line, and the SBC's address for its BUNDLE group; `None` outside a group.
+    pub(crate) bundled: Option<(usize, SocketAddr)>,
 }
 
 impl Agreed<'_> {
@@ -195,11 +197,14 @@ impl Session {
 
     /// The streams that both sides have accepted.
     pub(crate) fn streams(&self) -> impl Iterator<Item = Agreed<'_>> {
-        let pairs =
-            self.in_force.iter().flat_map(|(own, sbc)| own.streams.iter().zip(&sbc.streams));
-        pairs
-            .map(|(own, sbc)| Agreed { own, sbc })
-            .filter(|s| s.own.is_active() && s.sbc.is_active())
+        let lines = self.in_force.iter().flat_map(|(own, sbc)| {
+            own.streams.iter().zip(&sbc.streams).enumerate().map(|(index, pair)| Agreed {
+                own: pair.0,
+                sbc: pair.1,
+                bundled: bundle::transport(own, sbc, index).map(|address| (index, address)),
+            })
+        });
+        lines.filter(|s| s.own.is_active() && s.sbc.is_active())
     }
 
     pub(crate) fn stream(&self, kind: Kind) -> Option<Agreed<'_>> {
@@ -277,12 +282,23 @@ impl Session {
         wishes.moves += u16::from(change == Change::Move);
         let streams = match (change, &self.in_force) {
             (Change::Refresh | Change::NewVersion, Some((own, _))) => own.streams.clone(),
-            (_, _) => self.offered_streams(change, wishes),
+            (_, _) => {
+                let mut streams = self.offered_streams(change, wishes);
+                if self.bundles() {
+                    bundle::offer(&mut streams, self.in_force.as_ref());
+                }
+                streams
+            }
         };
         let sdp = self.next_sdp(streams, change == Change::NewVersion);
         let text = sdp.write(self.base.ip());
         self.open = Some((sdp, wishes));
         text
+    }
+
+    /// A browser keeps its ports; other peers with DTLS know no BUNDLE.
+    fn bundles(&self) -> bool {
+        !self.party.has(Feature::NewPorts) && !self.is_recorder
     }
 
     fn offered_streams(&mut self, change: Change, wishes: Wishes) -> Vec<Stream> {
@@ -562,6 +578,9 @@ impl Session {
                     (setup, _) => setup == Some("passive"),
                 };
                 set_dtls(&mut stream, if is_client { "active" } else { "passive" });
+                if self.bundles() {
+                    (stream.mid, stream.rank) = (offered.mid.clone(), offered.rank);
+                }
             }
         }
         Ok(Some(stream))
@@ -636,6 +655,7 @@ impl Session {
     }
 
     fn agree(&mut self, own: Sdp, sbc: Sdp) -> Checked {
+        bundle::check(&own, &sbc, self.in_force.as_ref())?;
         self.renew_numbers(&sbc);
         for (index, (own, sbc)) in own.streams.iter().zip(&sbc.streams).enumerate() {
             // §8.1: a later stream in the place of an ended one is a new stream.
@@ -657,14 +677,15 @@ impl Session {
                 }
             }
             if own.kind == Kind::Video {
-                self.video_scheme = Some((Agreed { own, sbc }.scheme(), own.protocol.clone()));
+                self.video_scheme =
+                    Some((Agreed { own, sbc, bundled: None }.scheme(), own.protocol.clone()));
             }
             if own.kind == Kind::Message {
                 let had_tls = self.has_chat_tls.replace(chat::has_tls(own)) == Some(true);
                 ensure!(!had_tls || chat::has_tls(own), "a chat loses its TLS");
             }
             if own.kind == Kind::Audio {
-                let scheme = Agreed { own, sbc }.scheme();
+                let scheme = Agreed { own, sbc, bundled: None }.scheme();
                 let before = self.scheme.replace((scheme, own.protocol.clone()));
                 let before = before.map_or(scheme, |(before, _)| before);
                 ensure!(before == scheme, "a leg's encryption changes", "{before:?} to {scheme:?}");

@@ -1,8 +1,6 @@
 //! Prepares an SDP for the other leg: declines streams that cannot be relayed, and makes an answer
 //! fit its offer.
 
-use std::borrow::Cow;
-
 use super::line::{self, Line};
 use super::media::{Media, Protocol};
 use super::session::Sdp;
@@ -21,17 +19,6 @@ impl Media<'_> {
         let raw = matches!(self.protocol(), Protocol::Udptl | Protocol::OtherUdp);
         let mut layers = self.protocol_str().split('/');
         raw && layers.any(|l| l.eq_ignore_ascii_case("TLS") || l.eq_ignore_ascii_case("DTLS"))
-    }
-
-    /// Whether port 0 does not decline this stream, because it uses the port of its BUNDLE
-    /// group (RFC 9143 §6).
-    pub fn is_bundle_only(&self) -> bool {
-        self.port() == 0 && self.attribute("bundle-only").is_some() && self.mid().is_some()
-    }
-
-    /// The name of the stream in `a=group`.
-    pub fn mid(&self) -> Option<&str> {
-        self.attribute("mid").map(str::trim).filter(|mid| !mid.is_empty())
     }
 
     fn declined(&self) -> Media<'static> {
@@ -86,45 +73,5 @@ impl Sdp<'_> {
                 Some(_) => {}
             }
         }
-    }
-
-    /// The stream whose ports the BUNDLE group of stream `index` uses: the first of the group
-    /// (RFC 9143 §2). `None` if the stream is in no such group, or the first one is off.
-    pub fn bundle_of(&self, index: usize) -> Option<usize> {
-        let mid = self.media.get(index)?.mid()?;
-        let groups = self.session.iter().filter(|l| l.is_attribute("group"));
-        let mut bundles = groups.filter_map(|l| l.value().get("group:".len()..)).filter_map(|g| {
-            let mut words = g.split_ascii_whitespace();
-            words.next().filter(|w| w.eq_ignore_ascii_case("BUNDLE")).map(|_| words)
-        });
-        let first = bundles.find_map(|mut mids| {
-            let first = mids.clone().next()?;
-            mids.any(|m| m == mid).then_some(first)
-        })?;
-        self.media.iter().position(|m| m.port() != 0 && m.mid() == Some(first))
-    }
-
-    /// Removes streams that are off from their groups (RFC 5888 §9.1, RFC 9143 §7.3.2).
-    pub(super) fn prune_groups(&mut self) {
-        if !self.session.iter().any(|l| l.is_attribute("group")) {
-            return;
-        }
-        let media = &self.media;
-        let on = |mid: &str| {
-            let named = media.iter().find(|m| m.mid() == Some(mid));
-            named.is_some_and(|m| m.port() != 0 || m.is_bundle_only())
-        };
-        let pruned = |line: Line<'_>| {
-            let value = line.value().get("group:".len()..).unwrap_or("");
-            let mut words = value.split_ascii_whitespace();
-            let kind = words.next().unwrap_or("");
-            let left: Vec<&str> = words.filter(|mid| on(mid)).collect();
-            (!left.is_empty())
-                .then(|| Line::new(b'a', Cow::Owned(format!("group:{kind} {}", left.join(" ")))))
-        };
-        self.session = std::mem::take(&mut self.session)
-            .into_iter()
-            .filter_map(|l| if l.is_attribute("group") { pruned(l) } else { Some(l) })
-            .collect();
     }
 }

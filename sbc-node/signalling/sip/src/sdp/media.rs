@@ -130,6 +130,8 @@ pub struct Media<'a> {
     /// `audio`, `video`, `image`, …
     pub(super) kind: Cow<'a, str>,
     pub(super) port: u16,
+    /// The line has port 0, and `port` is that of its BUNDLE group.
+    pub(super) has_group_port: bool,
     /// `/count` after the port.
     pub(super) count: Option<u16>,
     pub(super) proto: Cow<'a, str>,
@@ -160,6 +162,7 @@ impl<'a> Media<'a> {
         Some(Media {
             kind: Cow::Borrowed(kind),
             port: digits(port)?,
+            has_group_port: false,
             count,
             proto: Cow::Borrowed(proto),
             formats,
@@ -171,6 +174,7 @@ impl<'a> Media<'a> {
         Media {
             kind: Cow::Owned(self.kind.into_owned()),
             port: self.port,
+            has_group_port: self.has_group_port,
             count: self.count,
             proto: Cow::Owned(self.proto.into_owned()),
             formats: self.formats.into_iter().map(|f| Cow::Owned(f.into_owned())).collect(),
@@ -205,6 +209,7 @@ impl<'a> Media<'a> {
     /// Sets the port; a `/count` is dropped, since the relay has one pair per stream.
     pub fn set_port(&mut self, port: u16) {
         self.port = port;
+        self.has_group_port = false;
         self.count = None;
     }
 

@@ -12,7 +12,9 @@
 
 mod address;
 mod bandwidth;
+mod bundle;
 mod codec;
+mod feedback;
 mod fit;
 mod line;
 mod media;
@@ -22,9 +24,11 @@ mod precondition;
 mod rewrite;
 mod security;
 mod session;
+mod video;
 
 pub use address::{AddressClass, Connection, Origin, address_class, first_address};
 pub use bandwidth::{BandwidthBasis, Sizing};
+pub use bundle::Group;
 pub use codec::{Codec, CodecFilter, Format};
 pub use line::Line;
 pub use media::{Direction, Media, Protocol};

@@ -141,6 +141,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
         return Err(SdpError::new(SdpErrorKind::NoVersion, 0));
     }
     sdp.check()?;
+    sdp.share_group_port();
     Ok(sdp)
 }
 

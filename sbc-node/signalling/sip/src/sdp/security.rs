@@ -7,8 +7,10 @@ use std::cmp::Reverse;
 use media_crypto::ice::{self, Candidate, Credentials};
 use media_crypto::sdes::Crypto;
 use media_crypto::{Fingerprint, Role};
+use media_types::Feedback;
 use smallvec::SmallVec;
 
+use super::bundle::is_mid_extension;
 use super::line::{self, Line};
 use super::media::{Direction, Media, Protocol};
 use super::rewrite::StreamAnchor;
@@ -71,15 +73,12 @@ pub struct Security {
     pub rtcp_fallback: bool,
     /// The name of the stream in `a=group`.
     pub mid: Option<Box<str>>,
-    /// The stream is in a BUNDLE group.
-    pub bundled: bool,
-}
-
-impl Security {
-    /// Whether the writer understands RTCP feedback (RFC 4585, RFC 5124).
-    pub fn has_feedback(&self) -> bool {
-        self.protocol.as_bytes().last().is_some_and(|last| last.eq_ignore_ascii_case(&b'F'))
-    }
+    /// The place of the stream in its BUNDLE group. The first one has the group's transport.
+    pub bundle_rank: Option<usize>,
+    /// The ID of the RTP header extension for the MID.
+    pub mid_extension: Option<u8>,
+    /// The RTCP feedback that the SDP announces. For an SDP that we write: the kinds that it may announce.
+    pub feedback: Feedback,
 }
 
 /// Attributes that only mean something between the two ends of one protected stream.
@@ -96,9 +95,6 @@ const REPLACED: [&str; 10] = [
     "bundle-only",
 ];
 
-/// Attributes that only endpoints with RTCP feedback use.
-const OF_FEEDBACK: [&str; 3] = ["rtcp-fb", "extmap", "extmap-allow-mixed"];
-
 fn is_one_of(line: &Line<'_>, names: &[&str]) -> bool {
     names.iter().any(|name| line.is_attribute(name))
 }
@@ -114,7 +110,7 @@ impl Sdp<'_> {
     /// The protection of stream `index`; `None` if the stream is off or not RTP.
     pub fn security(&self, index: usize) -> Option<Security> {
         let media = self.media().get(index).filter(|m| m.port() != 0 && m.protocol().is_rtp())?;
-        let value = |name: &str| media.attribute(name).or_else(|| self.attribute(name));
+        let value = |name: &str| self.transport_attribute(media, name);
         let keys = media.lines().iter().filter(|l| l.is_attribute("crypto"));
         let keys = keys.filter_map(|l| Crypto::parse(l.attribute()?.1).ok()).collect();
         let fingerprints = |lines: &[Line<'_>]| -> SmallVec<[Fingerprint; 1]> {
@@ -122,6 +118,9 @@ impl Sdp<'_> {
             lines.filter_map(|l| Fingerprint::parse(l.attribute()?.1)).take(4).collect()
         };
         let mut theirs = fingerprints(media.lines());
+        if let Some(tagged) = self.tagged_for(media).filter(|_| theirs.is_empty()) {
+            theirs = fingerprints(tagged.lines());
+        }
         if theirs.is_empty() {
             theirs = fingerprints(self.session_lines());
         }
@@ -152,41 +151,32 @@ impl Sdp<'_> {
             setup: value("setup").and_then(Setup::parse),
             ice: ice.and_then(|(ufrag, password)| Credentials::new(ufrag.trim(), password.trim())),
             lite: self.attribute("ice-lite").is_some(),
-            rtcp_mux: media.attribute("rtcp-mux").is_some(),
+            rtcp_mux: [Some(media), self.tagged_for(media)]
+                .into_iter()
+                .flatten()
+                .any(|media| media.attribute("rtcp-mux").is_some()),
             rtcp_fallback: candidates.iter().any(|candidate| candidate.component == 2),
             candidates,
             mid: media.mid().map(Box::from),
-            bundled: self.bundle_of(index).is_some(),
+            bundle_rank: self.group().iter().position(|member| *member == index),
+            mid_extension: self.mid_extension(media),
+            feedback: media.feedback(),
         })
     }
 
     /// Replaces the protection of the streams that have an entry in `securities`. Call it after
-    /// [`Sdp::anchor`], with the same ports.
+    /// [`Sdp::anchor`], with the same ports. [`Sdp::set_group`] may follow.
     pub fn secure(&mut self, securities: &[Option<Box<Security>>], anchors: &[StreamAnchor]) {
         if securities.iter().all(Option::is_none) {
             return;
         }
         // Remove the `a=group` lines of the other side.
-        self.session.retain(|l| !l.is_attribute("group"));
+        self.session.retain(|l| !l.is_attribute("group") && !is_mid_extension(l));
         for (index, (security, anchor)) in securities.iter().zip(anchors).enumerate() {
             if let Some(security) = security {
                 self.secure_stream(index, security, *anchor);
             }
         }
-        if let Some(mid) = self.first_bundled(securities) {
-            self.session.push(Line::new(b'a', format!("group:BUNDLE {mid}")));
-        }
-    }
-
-    /// The stream for our BUNDLE group. Only one can be in it, because each has its own port. A
-    /// browser with `max-bundle` accepts no SDP without a group.
-    fn first_bundled<'s>(&self, securities: &'s [Option<Box<Security>>]) -> Option<&'s str> {
-        let on = self.media.iter().map(|media| media.port() != 0);
-        let mut bundled = securities.iter().zip(on).filter_map(|(security, on)| {
-            let security = security.as_ref().filter(|security| on && security.bundled)?;
-            security.mid.as_deref()
-        });
-        bundled.next()
     }
 
     fn secure_stream(&mut self, index: usize, security: &Security, anchor: StreamAnchor) {
@@ -207,8 +197,9 @@ impl Sdp<'_> {
             let direction = Direction::of(&media.lines).or_else(|| Direction::of(&self.session));
             media.set_direction(direction.unwrap_or(Direction::SendRecv));
         }
-        let plain = !security.has_feedback();
-        media.lines.retain(|l| !(is_one_of(l, &REPLACED) || plain && is_one_of(l, &OF_FEEDBACK)));
+        media.lines.retain(|l| !is_one_of(l, &REPLACED));
+        media.set_feedback(security.feedback);
+        media.set_mid_extension(security.mid_extension);
         let mut add = |name: &str, value: &str| media.push_attribute(name, value);
         if let Some(mid) = &security.mid {
             add("mid", mid);
@@ -289,7 +280,7 @@ mod tests {
         let security = sdp.security(0).unwrap();
         assert_eq!((security.scheme, security.setup), (Scheme::Dtls, Some(Setup::ActPass)));
         assert_eq!(security.fingerprints.len(), 1);
-        assert!(security.ice.is_some() && security.rtcp_mux && security.has_feedback());
+        assert!(security.ice.is_some() && security.rtcp_mux && security.feedback.other);
         assert!(sdp.stream(0).unwrap().direction.receives(), "0.0.0.0 is not hold with ICE");
     }
 
@@ -317,7 +308,7 @@ mod tests {
             m=audio 4000 RTP/AVP 0\r\n";
         let mut sdp = Sdp::parse(plain.as_bytes()).unwrap();
         let full = sdp.clone();
-        let lite = Security { lite: true, ..read };
+        let lite = Security { lite: true, bundle_rank: None, ..read };
         secure(&mut sdp, &lite);
         let text = sdp.to_string();
         let session = text.split("m=").next().unwrap();
@@ -334,25 +325,6 @@ mod tests {
         secure(&mut sdp, &Security { rtcp_fallback: true, ..lite });
         let text = sdp.to_string();
         assert!(text.contains("a=candidate:1 2 UDP 2130706430 192.0.2.9 30001"), "{text}");
-    }
-
-    #[test]
-    fn rfc9143_7_3_the_group_has_one_stream_that_is_on() {
-        let second = BROWSER.split_once("m=").unwrap().1.replace("a=mid:0", "a=mid:1");
-        let both = format!("{BROWSER}m={second}");
-        for (off, group) in [(None, "BUNDLE 0"), (Some(0), "BUNDLE 1")] {
-            let mut sdp = Sdp::parse(both.as_bytes()).unwrap();
-            let securities = [0, 1].map(|index| sdp.security(index).map(Box::new));
-            assert!(securities.iter().flatten().all(|security| security.bundled));
-            if let Some(off) = off {
-                sdp.media_mut()[off].reject();
-            }
-            sdp.secure(&securities, &[anchor(); 2]);
-            let text = sdp.to_string();
-            let groups: Vec<&str> =
-                text.lines().filter_map(|l| l.strip_prefix("a=group:")).collect();
-            assert_eq!(groups, [group], "{text}");
-        }
     }
 
     #[test]

@@ -30,8 +30,8 @@ pub struct Stream<'s> {
     /// The address at which the writer receives RTP; `None` when refused, or the host is a name.
     /// The address may be of any class: see [`address_class`](super::address_class).
     pub rtp: Option<SocketAddr>,
-    /// `a=rtcp` (RFC 3605), else the port after RTP; equal to `rtp` under `rtcp_mux`; `None`
-    /// where the protocol has no RTCP.
+    /// The address for RTCP unless both ends agree on `rtcp_mux`: `a=rtcp` (RFC 3605), else the port after
+    /// RTP. `None` where the protocol has no RTCP.
     pub rtcp: Option<SocketAddr>,
     pub rtcp_mux: bool,
     /// The direction. With `c=0.0.0.0` the writer does not receive, whatever the attribute says.
@@ -131,9 +131,7 @@ impl<'a> Sdp<'a> {
         let protocol = media.protocol();
         let rtp = ip.filter(|_| media.port != 0).map(|ip| SocketAddr::new(ip, media.port));
         let rtcp_mux = protocol.is_rtp() && media.attribute("rtcp-mux").is_some();
-        let rtcp = rtp
-            .filter(|_| protocol.is_rtp())
-            .and_then(|rtp| if rtcp_mux { Some(rtp) } else { rtcp_address(media, rtp) });
+        let rtcp = rtp.filter(|_| protocol.is_rtp()).and_then(|rtp| rtcp_address(media, rtp));
         let direction = Direction::of(&media.lines)
             .or_else(|| Direction::of(&self.session))
             .unwrap_or(Direction::SendRecv);
@@ -156,7 +154,7 @@ impl<'a> Sdp<'a> {
 
     /// Whether the writer uses ICE for a stream.
     pub fn has_ice(&self, media: &Media<'_>) -> bool {
-        media.attribute("ice-ufrag").or_else(|| self.attribute("ice-ufrag")).is_some()
+        self.transport_attribute(media, "ice-ufrag").is_some()
     }
 
     /// Checks an answer against its offer (RFC 3264 §6): the same number of streams of the same
@@ -226,7 +224,8 @@ impl<'a> Sdp<'a> {
             out.extend_from_slice(b"m=");
             out.extend_from_slice(media.kind.as_bytes());
             out.push(b' ');
-            out.extend_from_slice(itoa::Buffer::new().format(media.port).as_bytes());
+            let port = if media.has_group_port { 0 } else { media.port };
+            out.extend_from_slice(itoa::Buffer::new().format(port).as_bytes());
             if let Some(count) = media.count {
                 out.push(b'/');
                 out.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());

@@ -21,6 +21,7 @@ mod multipart;
 mod name;
 mod number;
 mod parse;
+pub mod picture_update;
 mod reply;
 mod scan;
 mod stream;

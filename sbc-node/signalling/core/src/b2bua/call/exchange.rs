@@ -187,7 +187,7 @@ impl Exchanges {
                 // Our own UPDATE carries no SDP.
                 ExchangeKind::Refresh => exchange.request.is_invite() && reaches,
                 ExchangeKind::Prack { offered } => offered,
-                ExchangeKind::Plain | ExchangeKind::Bye => false,
+                ExchangeKind::Plain | ExchangeKind::Bye | ExchangeKind::KeyFrame => false,
             }
         })?;
         let is_theirs = open.pending.is_some() && open.to != side;
@@ -230,6 +230,8 @@ pub(crate) enum ExchangeKind {
     Plain,
     /// Our own BYE.
     Bye,
+    /// Our own INFO that asks for a key frame.
+    KeyFrame,
     /// Carries an offer (or asks for one, `offered == false`, re-INVITE only).
     Session { offered: bool },
     /// Our own refresh of the session timer, or the re-INVITE after taking the call over.

@@ -29,6 +29,8 @@ pub(crate) struct Peer {
     pub(crate) preconditions: PeerPreconditions,
     /// Its last request by P-Early-Media.
     pub(crate) early_media: Option<Direction>,
+    /// The peer has rejected our INFO with a key frame request. After a takeover it is asked once more.
+    pub(crate) refuses_key_frame_info: bool,
 }
 
 /// The knowledge of a peer's preconditions (RFC 3312).
@@ -77,6 +79,7 @@ impl Peer {
             replaces: bits & 4 != 0,
             record_aware: bits & 8 != 0,
             from_change: bits & 16 != 0,
+            refuses_key_frame_info: false,
             preconditions: PeerPreconditions::ALL[(bits >> 5 & 3) as usize],
             early_media: (bits >> 16 & 4 != 0)
                 .then(|| Direction::new(bits >> 16 & 2 != 0, bits >> 16 & 1 != 0)),

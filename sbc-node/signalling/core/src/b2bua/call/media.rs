@@ -168,6 +168,8 @@ pub(crate) struct StreamSide {
     pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
     /// The relay has a protection for the side other than the default.
     pub(crate) is_protected: bool,
+    /// The relay can ask the endpoint for a key frame by RTCP.
+    pub(crate) takes_key_frame_requests: bool,
     /// The relay continues the RTP source of another call or node for the side.
     pub(crate) continues_source: bool,
     /// The relay has had the endpoint's formats, or another order that concerns its RTP.
@@ -177,6 +179,14 @@ pub(crate) struct StreamSide {
 }
 
 impl StreamSide {
+    /// Exchanges the ports of two sides, with the keys that belong to them.
+    pub(crate) fn swap_transport(&mut self, other: &mut StreamSide) {
+        std::mem::swap(&mut self.spec, &mut other.spec);
+        std::mem::swap(&mut self.local, &mut other.local);
+        std::mem::swap(&mut self.agreed, &mut other.agreed);
+        std::mem::swap(&mut self.certificate, &mut other.certificate);
+    }
+
     /// Stores the fingerprints of the endpoint's certificate. If the certificate has changed, the
     /// SRTP keys of the old handshake are discarded: the endpoint needs a new handshake.
     pub(crate) fn know(&mut self, certificate: &SmallVec<[Fingerprint; 1]>) {

@@ -32,6 +32,7 @@ use crate::contract::{
 use crate::media::{MediaId, Side, SrtpKeys};
 use crate::net::{ConnId, Flow, SendError, Target};
 use crate::registrar::LocatedContact;
+use crate::sip::picture_update;
 use crate::sip::{HeaderName, Message, Method};
 use crate::transaction::ServerId;
 
@@ -594,6 +595,12 @@ impl Call {
                     && self.with_services(|services, call| {
                         services.takes_info(cx, call, dialog, digit)
                     }) =>
+            {
+                self.bridge().answer(cx, side, &pending, 200, &[]);
+            }
+            Method::Info
+                if picture_update::is_request(&pending.request)
+                    && self.media.request_key_frames(cx, side.other()) =>
             {
                 self.bridge().answer(cx, side, &pending, 200, &[]);
             }

@@ -36,6 +36,7 @@ impl CallTable {
                         services.digit_in_media(cx, call, side, digit)
                     });
                 }
+                MediaReport::KeyFrameNeeded { side } => call.bridge().ask_for_key_frame(cx, side),
                 MediaReport::Played { .. } if call.media.all_services().is_none() => {}
                 MediaReport::Played { side, began_ms } => {
                     let order = call

@@ -124,6 +124,7 @@ impl Bridge<'_> {
                 let failure = self.session_final(cx, &exchange, offered, message);
                 return failure.or_else(|| self.check_alive(&exchange, status));
             }
+            ExchangeKind::KeyFrame => self.key_frame_final(to, status),
             ExchangeKind::Refresh => self.refresh_final(cx, &exchange, message),
             ExchangeKind::Prack { offered } => self.prack_final(cx, &exchange, offered, message),
         }

@@ -4,6 +4,7 @@ pub(crate) mod commit;
 pub(crate) mod connected;
 pub(crate) mod exchange;
 pub(crate) mod joining;
+mod key_frame;
 pub(crate) mod refer;
 mod refresh;
 pub(crate) mod session;

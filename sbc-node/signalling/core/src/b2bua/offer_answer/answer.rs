@@ -17,7 +17,8 @@ use super::payload_types;
 use super::streams::{remote_of, side_spec};
 use super::transcode::Choice;
 use super::{
-    downgrade, dtmf, fax, formats, hold_music, preconditions, stated_bandwidth, transcode,
+    bundle, downgrade, dtmf, fax, formats, hold_music, preconditions, stated_bandwidth, transcode,
+    video,
 };
 use crate::b2bua::call::{Leg, Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
@@ -114,6 +115,8 @@ impl Media {
         super::directions::set_directions(sdp, p);
         self.write_msrp(cx, sdp, p);
         rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);
+        rewrite.transport = self.group_ports(p.from.other(), p.reader);
+        video::restore_numbers(sdp, &rewrite.securities, p);
         let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
         self.exchange(p, sdp, body.clone());
         body
@@ -182,6 +185,9 @@ impl Media {
         let has_guessed = is_outdated || offer.as_ref().is_some_and(|offer| offer.is_guess);
         self.answer_formats(sdp, p, &rewrite, is_plain, transcodes);
         let mut endpoints = SmallVec::<[Endpoints; 1]>::new();
+        // A stream with the transport of a BUNDLE group ends only after another one has taken that over.
+        let transports = [&p.writer, &p.reader].map(|leg| bundle::transport_of(leg));
+        let mut ended_transports = SmallVec::<[usize; 2]>::new();
         for (index, stream) in sdp.streams().enumerate() {
             let line = offer.as_mut().and_then(|offer| offer.lines.get_mut(index));
             let mut anchor = StreamAnchor::Off;
@@ -192,17 +198,21 @@ impl Media {
                 anchor = ports.unwrap_or(StreamAnchor::Off);
             } else if stream.active && self.stream(index, stream.kind).is_some() {
                 // RFC 8839 §4.2.5: without ICE in the answer, the addresses in its SDP are used.
-                let writer = remote_of(&stream, p.writer, by_checks.get(index) == Some(&true));
+                let mut writer = remote_of(&stream, p.writer, by_checks.get(index) == Some(&true));
+                // RFC 5761 §5.1.1: an answer cannot accept what was not offered.
+                writer.rtcp_mux = writer.rtcp_mux && has_mux(p.writer.sdp.local(), index);
                 cx.anchor.check(self.id, &writer)?;
                 anchor = self.bind_answered(cx, p, index, &stream)?;
                 let security = rewrite.securities.get(index).and_then(Option::as_deref);
-                let mux = security.map_or(stream.rtcp_mux, |security| security.rtcp_mux);
+                let mux = security.map_or(writer.rtcp_mux, |security| security.rtcp_mux);
                 let reader = line.and_then(|line| line.remote.take());
                 endpoints.push(Endpoints { index, writer, reader, mux });
                 // A call that begins on hold needs our RTCP too.
                 if stream.direction != Direction::SendRecv {
                     self.ordered.get_or_insert_default();
                 }
+            } else if transports.contains(&Some(index)) {
+                ended_transports.push(index);
             } else {
                 self.drop_stream(cx, index);
             }
@@ -220,6 +230,11 @@ impl Media {
         if transcodes || has_guessed || has_replaced_answer {
             self.review = Some(Review { has_guessed, has_replaced_answer, ..Review::default() });
         }
+        for index in ended_transports {
+            self.place_transport(cx, p.from, p.writer);
+            self.place_transport(cx, p.from.other(), p.reader);
+            self.drop_stream(cx, index);
+        }
         match (is_plain, p.from) {
             (true, _) => {}
             (false, Side::A) => self.protect_all(cx, p.writer, p.reader)?,
@@ -232,6 +247,8 @@ impl Media {
             self.set_remote(cx, index, p.from, writer, self.is_renegotiating())?;
             self.settle_mux(cx, index, p.from.other(), mux)?;
         }
+        self.prove_hosts(cx, p.from, p.writer);
+        self.prove_hosts(cx, p.from.other(), p.reader);
         Ok(body)
     }
 
@@ -373,6 +390,12 @@ impl Media {
     }
 }
 
+/// Whether stream `index` of an offer has `rtcp-mux`.
+fn has_mux(offer: Option<&Bytes>, index: usize) -> bool {
+    let offer = offer.and_then(|text| Sdp::parse(text).ok());
+    offer.is_some_and(|offer| offer.stream(index).is_some_and(|stream| stream.rtcp_mux))
+}
+
 /// The recording state to indicate to a side (RFC 7866 §7.1.2). The other side may record the call,
 /// too, and says so in its SDP `theirs`.
 pub(crate) fn indicated(ours: RecordingState, theirs: &[u8]) -> RecordingState {
@@ -424,7 +447,8 @@ pub(super) fn write(
     hold: Hold,
     state: &Negotiation,
 ) -> Bytes {
-    let streams = &rewrite.anchors;
+    let layout = bundle::Layout::new(sdp, rewrite, state);
+    let streams = layout.anchors();
     let first = streams.iter().find_map(|s| match s {
         StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),
         StreamAnchor::Off => None,
@@ -448,7 +472,7 @@ pub(super) fn write(
         // RFC 3264 §8: only the version of `o=` may change, also when the media comes back.
         sdp.set_origin("-", state.session(), state.version(), address);
     }
-    sdp.secure(&rewrite.securities, streams);
+    layout.secure(sdp);
     if hold == Hold::Inactive {
         sdp.hold_as_inactive();
     }

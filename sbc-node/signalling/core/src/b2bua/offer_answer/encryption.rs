@@ -11,13 +11,13 @@ use bytes::Bytes;
 use media_crypto::ice::Credentials;
 use media_crypto::sdes::Crypto;
 use media_crypto::{MasterKey, Role, Suite};
-use media_types::{Keys, Protection, SrtpKeys};
+use media_types::{Feedback, Keys, Protection, SrtpKeys};
 use rand::Rng;
 use smallvec::{SmallVec, smallvec};
 
 use super::demand::{answers_with_key, demanded, to_offer};
 use super::passing::{Refusal, Securities};
-use super::{dtmf, ice};
+use super::{bundle, dtmf, ice, video};
 use crate::b2bua::call::{FormerSecurity, Leg, Negotiation, StreamSide, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Encryption, MAX_STREAMS, StreamKind, StreamStats};
@@ -317,7 +317,7 @@ pub(crate) fn offered_by_us(
     };
     let rtcp_mux = former.is_none_or(|former| former.rtcp_mux);
     let lite = ice::is_lite(cx, reader, former);
-    Ok(match wanted {
+    let security = match wanted {
         MediaSecurity::Plain | MediaSecurity::EndToEnd => {
             Security { protocol: protocol("RTP/AVP"), ..Security::default() }
         }
@@ -350,11 +350,11 @@ pub(crate) fn offered_by_us(
                 rtcp_mux,
                 rtcp_fallback: true,
                 mid,
-                bundled: former.is_none_or(|former| former.bundled),
                 ..Security::default()
             }
         }
-    })
+    };
+    Ok(Security { feedback: Feedback::ALL, ..security })
 }
 
 /// Checks an answered stream against what we offered, and answers the reader's own offer. `None`:
@@ -445,6 +445,7 @@ pub(crate) fn answered_by_us(
         scheme: asked.scheme,
         lite: ice.is_some() && ice::is_lite(cx, leg, former),
         ice,
+        feedback: asked.feedback,
         ..Security::default()
     };
     if asked.scheme == Scheme::Dtls {
@@ -463,20 +464,26 @@ pub(crate) fn answered_by_us(
             setup: Some(Setup::As(role)),
             rtcp_mux: asked.rtcp_mux,
             mid: asked.mid.clone(),
-            bundled: asked.bundled,
+            bundle_rank: asked.bundle_rank,
+            mid_extension: asked.mid_extension,
             ..base
         });
     }
     if !answers_with_key(leg, asked) {
         return Ok(base);
     }
-    let theirs = asked.keys.first().ok_or(refuse("No Usable SRTP Key"))?;
+    let theirs = asked
+        .keys
+        .iter()
+        .min_by_key(|key| key.has_plain_rtcp)
+        .ok_or(refuse("No Usable SRTP Key"))?;
     let suite = theirs.key.suite();
     let known = former.and_then(|f| f.keys.iter().find(|ours| ours.key.suite() == suite));
     let key = match known {
         Some(ours) => Crypto { tag: theirs.tag, ..ours.clone() },
         None => new_key(cx, theirs.tag, suite),
     };
+    let key = Crypto { has_plain_rtcp: theirs.has_plain_rtcp, ..key };
     let rtcp_mux = base.ice.is_some() && asked.rtcp_mux;
     Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
 }
@@ -613,7 +620,7 @@ fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
         pairs.into_iter().min_by_key(|(our, their)| (our.tag != their.tag, their.mki_len != 0))?;
     let ours = our.key.clone();
     let theirs = their.key.clone();
-    Some(SrtpKeys { ours, theirs, mki_len: their.mki_len })
+    Some(SrtpKeys { ours, theirs, mki_len: their.mki_len, has_plain_rtcp: their.has_plain_rtcp })
 }
 
 fn is_plain_answer(theirs: &Security) -> bool {
@@ -637,8 +644,8 @@ pub(crate) fn protection(ours: &Security, theirs: Option<&Security>) -> Protecti
             agreed.map_or(Keys::None, Keys::Sdes)
         }
     };
-    let feedback = theirs.is_some_and(Security::has_feedback);
-    Protection { ice: ice::of_relay(ours, theirs), keys, feedback }
+    let feedback = theirs.map_or(Feedback::NONE, |theirs| theirs.feedback);
+    Protection { ice: ice::of_relay(ours, theirs), keys, feedback, ..Protection::default() }
 }
 
 /// Whether stream `index` passes with the protection that its endpoints have given it.
@@ -661,7 +668,11 @@ pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Prot
     if is_unchanged(a, b, index) {
         return Default::default();
     }
-    [a, b].map(|leg| protection(&leg.local(index).unwrap_or_default(), leg.remote(index).as_ref()))
+    [(a, b), (b, a)].map(|(leg, other)| Protection {
+        bundle: bundle::terms(leg, index),
+        video: video::formats(other, leg, index),
+        ..protection(&leg.local(index).unwrap_or_default(), leg.remote(index).as_ref())
+    })
 }
 
 impl super::media::Media {
@@ -676,7 +687,9 @@ impl super::media::Media {
         let legs = [LegSdp::new(&a.sdp), LegSdp::new(&b.sdp)];
         let of_stream = |(index, stream): (usize, &StreamState)| {
             let [a, b] = protections(&legs[0], &legs[1], index);
-            [encryption(&legs[0], index, &a, &stream.a), encryption(&legs[1], index, &b, &stream.b)]
+            let [of_a, of_b] =
+                [&a, &b].map(|it| streams.get(bundle::transport(it, index)).unwrap_or(stream));
+            [encryption(&legs[0], index, &a, &of_a.a), encryption(&legs[1], index, &b, &of_b.b)]
         };
         streams.iter().enumerate().map(of_stream).collect()
     }
@@ -709,5 +722,5 @@ pub(crate) fn note_encryptions(encryptions: &[[Encryption; 2]], streams: &mut [S
 
 fn new_key(cx: &mut Cx<'_>, tag: u32, suite: Suite) -> Crypto {
     let key = MasterKey::generate(suite, |bytes| cx.ids().rng().fill_bytes(bytes));
-    Crypto { tag, key, mki_len: 0 }
+    Crypto { tag, key, mki_len: 0, has_plain_rtcp: false }
 }

@@ -16,7 +16,7 @@ use super::dtmf::Stream;
 use super::encryption::{self, LegSdp};
 use super::in_dialog::{Negotiator, keep_declined};
 use super::media::Media;
-use super::passing::{NO_ACCEPTABLE_MEDIA, NO_COMMON_CODEC, Refusal, Rewrite, Securities};
+use super::passing::{NO_ACCEPTABLE_MEDIA, NO_COMMON_CODEC, Refusal, Securities};
 use super::passing::{apply_codecs, not_acceptable};
 use super::streams::remote_of;
 use super::transfer::{audio_place, set_codecs};
@@ -53,6 +53,7 @@ impl Negotiator<'_> {
         let answered = media.own_answer(cx, (side, leg), &[LegSdp::new(&before), far], offer);
         let (answer, remotes) = answered.inspect_err(|_| leg.sdp.roll_back())?;
         leg.sdp.send_answer(answer.clone());
+        media.place_transport(cx, side, leg);
         for (index, _) in remotes.iter().enumerate().filter(|(_, remote)| remote.is_none()) {
             media.drop_stream(cx, index);
         }
@@ -174,7 +175,7 @@ impl Media {
         msrp::as_answer(&mut sdp, &asked);
         preconditions::complete(&mut sdp, leg, &asked);
         stated_bandwidth::state(&mut sdp, leg.sdp.local().map(|it| &**it), leg, Some(offer));
-        let rewrite = Rewrite { anchors: self.anchors(side), securities, ..Rewrite::default() };
+        let rewrite = self.rewrite_in_place(side, leg, securities);
         Ok((write(&mut sdp, &rewrite, leg.trunk.config.hold, &leg.sdp), remotes))
     }
 }

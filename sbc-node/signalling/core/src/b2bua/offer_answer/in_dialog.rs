@@ -330,6 +330,7 @@ pub(super) fn keep_declined(offer: &mut Sdp<'_>, theirs: &Sdp<'_>) {
             media.reject();
         }
     }
+    offer.prune_groups();
 }
 
 /// Has a re-INVITE sent on the legs whose peers lack our revised SDP.

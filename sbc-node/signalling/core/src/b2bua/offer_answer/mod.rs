@@ -10,6 +10,7 @@
 //! | `pickup.rs` | the answers to the caller and to a phone that picks up its call |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `downgrade.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
+//! | `bundle.rs`, `video.rs` | streams of a leg that share one transport; payload types and key frames of video |
 //! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
 //! | `stated_bandwidth.rs`, `bit_rates.rs` | the `b=` lines that we write and obey |
 //! | `early_gate.rs` | the directions in which media may flow before the answer |
@@ -28,6 +29,7 @@ mod amend;
 pub(super) mod answer;
 pub(super) mod bandwidth;
 mod bit_rates;
+pub(super) mod bundle;
 pub(super) mod demand;
 mod direct;
 mod directions;
@@ -62,6 +64,7 @@ mod stated_bandwidth;
 pub(super) mod streams;
 pub(super) mod transcode;
 pub(super) mod transfer;
+mod video;
 
 pub(super) use in_dialog::Negotiator;
 pub(super) use media::Media;

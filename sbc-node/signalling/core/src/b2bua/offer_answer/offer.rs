@@ -183,7 +183,7 @@ impl Media {
         if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);
         }
-        Ok(Rewrite { anchors, securities, direct: None })
+        Ok(Rewrite { anchors, securities, ..Rewrite::default() })
     }
 
     /// Adds the codecs that the SBC may transcode to. If the relay has no capacity for that,

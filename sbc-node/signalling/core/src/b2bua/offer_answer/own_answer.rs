@@ -80,8 +80,9 @@ impl Media {
         self.protect(cx, index, side, protection)?;
         self.set_remote(cx, index, side, remote_of(&stream, leg, by_checks), false)?;
         self.settle_mux(cx, index, side, ours.rtcp_mux)?;
+        self.prove_hosts(cx, side, leg);
 
-        let mut rewrite = Rewrite::default();
+        let mut rewrite = Rewrite { transport: self.group_ports(side, leg), ..Rewrite::default() };
         rewrite.anchors.resize(index, StreamAnchor::Off);
         rewrite.anchors.push(StreamAnchor::Relay { rtp, rtcp });
         rewrite.securities.resize(index, None);
@@ -192,6 +193,7 @@ impl Media {
         if self.open {
             let legs = [LegSdp::new(&leg.sdp), LegSdp::new(&other.sdp)];
             narrow_to(&mut sdp, &asked, &legs);
+            sdp.prune_groups();
             msrp::as_answer(&mut sdp, &asked);
             securities = encryption::as_answer(cx, &mut sdp, leg, &legs)?;
             for (index, stream) in asked.streams().enumerate() {
@@ -203,7 +205,7 @@ impl Media {
                 }
             }
         }
-        let rewrite = Rewrite { anchors: self.anchors(side), securities, direct: None };
+        let rewrite = self.rewrite_in_place(side, leg, securities);
         let draft = |sdp: &mut Sdp<'_>| {
             if rewrite.securities.iter().any(Option::is_some) {
                 write(sdp, &rewrite, Hold::Pass, &leg.sdp)

@@ -72,6 +72,8 @@ pub(crate) struct Rewrite {
     pub(crate) securities: Securities,
     /// The endpoints of the other peer, which take the place of `anchors` with direct media.
     pub(crate) direct: Option<SmallVec<[StreamAnchor; 2]>>,
+    /// The ports of the reader's BUNDLE group, which stay even if their stream ends.
+    pub(crate) transport: Option<StreamAnchor>,
 }
 
 /// The protection that we write for each `m=` line; `None` where it stays as its writer has it.

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::orders::{AudioServices, relay_orders};
-use super::passing::Refusal;
+use super::passing::{Refusal, Rewrite, Securities};
 use crate::b2bua::call::{Leg, OrderBasis, StreamSide, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{
@@ -164,7 +164,8 @@ impl Media {
         Ok(())
     }
 
-    /// RTP and RTCP share a port only if both sides agreed to it (RFC 5761 §5.1.1).
+    /// Sets whether our answer has accepted a side's offer of `rtcp-mux` (RFC 5761 §5.1.1). The answer of
+    /// another fork may have decided otherwise.
     pub(super) fn settle_mux(
         &mut self,
         cx: &mut Cx<'_>,
@@ -174,10 +175,26 @@ impl Media {
     ) -> Result<(), Refusal> {
         let Some(state) = self.streams.get_mut(index) else { return Ok(()) };
         match state.side(side).remote {
-            Some(remote) if remote.rtcp_mux && !mux => {
-                self.set_remote(cx, index, side, Remote { rtcp_mux: false, ..remote }, false)
+            Some(remote) if remote.rtcp_mux != mux => {
+                self.set_remote(cx, index, side, Remote { rtcp_mux: mux, ..remote }, false)
             }
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Names the hosts of a leg's signalling to the relay if the peer may be behind NAT, so that its
+    /// keepalives can latch a stream in which it sends no media.
+    pub(crate) fn prove_hosts(&self, cx: &mut Cx<'_>, side: Side, leg: &Leg) {
+        let remotes = || self.streams.iter().filter_map(|stream| stream.of(side).remote);
+        for host in own_hosts(leg).into_iter().flatten() {
+            let may_be_nat = |remote: Remote| match remote.latch {
+                Latch::Auto => remote.rtp.is_some_and(|rtp| rtp.ip() != host),
+                Latch::Force | Latch::ForceOwnHost => true,
+                Latch::Off | Latch::Internal => false,
+            };
+            if remotes().any(may_be_nat) {
+                cx.anchor.prove_host(self.id, side, host);
+            }
         }
     }
 
@@ -200,6 +217,7 @@ impl Media {
         if stream.local.is_some() && (is_protected || stream.is_protected) {
             cx.anchor.protect(self.id, index, side, &protection)?;
             stream.is_protected = is_protected;
+            stream.takes_key_frame_requests = protection.feedback.has_key_frame_requests();
         }
         Ok(())
     }
@@ -208,6 +226,8 @@ impl Media {
     /// event is handled.
     pub(super) fn protect_all(&mut self, cx: &mut Cx<'_>, a: &Leg, b: &Leg) -> Result<(), Refusal> {
         self.ordered = Some(OrderBasis::default());
+        self.place_transport(cx, Side::A, a);
+        self.place_transport(cx, Side::B, b);
         let legs = [a, b].map(|leg| LegSdp::of(leg.sdp.in_force()));
         let all = relay_orders(&legs, self.streams.len(), &AudioServices::default());
         let mut result = Ok(());
@@ -264,6 +284,17 @@ impl Media {
         self.streams.iter().map(anchor).collect()
     }
 
+    /// The changes to an SDP for a side that keeps its ports.
+    pub(super) fn rewrite_in_place(
+        &self,
+        side: Side,
+        leg: &Leg,
+        securities: Securities,
+    ) -> Rewrite {
+        let transport = self.group_ports(side, leg);
+        Rewrite { anchors: self.anchors(side), securities, direct: None, transport }
+    }
+
     /// A DTLS handshake with an endpoint has agreed on SRTP keys.
     pub(crate) fn agreed(&mut self, index: usize, side: Side, keys: Box<SrtpKeys>) {
         if let Some(stream) = self.streams.get_mut(index) {
@@ -309,8 +340,7 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
     let is_msrp = stream.protocol.is_msrp();
     let is_named = !by_checks && !is_msrp && !writer.trunk.config.is_waiting_room();
     let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && is_named;
-    // A Contact may name any host. Only one that has exchanged messages with us is the peer's own.
-    let own_hosts = [writer.hop.flow.map(|flow| flow.remote.ip()), writer.origin];
+    let own_hosts = own_hosts(writer);
     let mut latch = if is_msrp { Latch::Off } else { writer.trunk.config.latch };
     let mut rtp = stream.rtp.filter(real);
     if let Some(port) = stream.named_port().filter(|_| !by_checks && !is_msrp) {
@@ -329,6 +359,11 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
         receives: stream.direction.receives() && !writer.sdp.is_stand_in(),
         latch,
     }
+}
+
+/// The hosts that have exchanged messages with us. Only these are the peer's own: a Contact may name any host.
+fn own_hosts(leg: &Leg) -> [Option<IpAddr>; 2] {
+    [leg.hop.flow.map(|flow| flow.remote.ip()), leg.origin]
 }
 
 /// A host name in `c=` stands for the host of the signalling, until latching finds the real one.

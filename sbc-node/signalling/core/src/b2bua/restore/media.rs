@@ -7,7 +7,8 @@ use crate::b2bua::call::{Facts, Leg, Negotiation, Phase, Revision, StreamSide, S
 use crate::b2bua::env::Cx;
 use crate::b2bua::offer_answer::encryption::LegSdp;
 use crate::b2bua::offer_answer::orders::{AudioServices, relay_orders};
-use crate::b2bua::offer_answer::{Media, msrp};
+use crate::b2bua::offer_answer::passing::Rewrite;
+use crate::b2bua::offer_answer::{Media, bundle, msrp};
 use crate::b2bua::view::CallView;
 use crate::contract::{
     AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide,
@@ -131,6 +132,10 @@ impl Media {
         self.restore_services(cx, &record.services, a, phase);
         self.protect_again(cx, a, phase.b_at(self.fork()));
         self.process(cx, a, phase, facts);
+        self.prove_hosts(cx, Side::A, a);
+        if let Some(b) = phase.b_at(self.fork()) {
+            self.prove_hosts(cx, Side::B, b);
+        }
         // The addresses are set last, so that no packet passes unprotected or in the wrong codec.
         for (index, side, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
@@ -228,10 +233,16 @@ impl ReplicatedCall {
         let legs = [&self.a, &self.b].map(|leg| (leg.sdp_local.as_ref(), leg.sdp_remote.as_ref()));
         let mut all =
             relay_orders(&legs.map(LegSdp::of), self.streams.len(), &AudioServices::default());
-        for (orders, stream) in all.iter_mut().zip(&self.streams) {
-            for (protection, side) in orders.protections.iter_mut().zip([&stream.a, &stream.b]) {
-                if let Keys::Dtls { agreed, .. } = &mut protection.keys {
-                    agreed.clone_from(&side.agreed);
+        for (index, orders) in all.iter_mut().enumerate() {
+            for (protection, side) in orders.protections.iter_mut().zip(Side::BOTH) {
+                let transport = self.streams.get(bundle::transport(protection, index));
+                if let (Keys::Dtls { agreed, .. }, Some(stream)) = (&mut protection.keys, transport)
+                {
+                    agreed.clone_from(if side == Side::A {
+                        &stream.a.agreed
+                    } else {
+                        &stream.b.agreed
+                    });
                 }
             }
         }
@@ -255,18 +266,20 @@ pub(crate) fn renew_sdp(cx: &mut Cx<'_>, state: &mut Negotiation, streams: &[Str
         let was = sdp.security(index).filter(|was| was.scheme == Scheme::Dtls)?;
         Some(Box::new(Security { setup, ..was }))
     };
-    let securities: Vec<_> = (0..streams.len()).map(again).collect();
+    let securities = (0..streams.len()).map(again).collect();
+    let rewrite = Rewrite { anchors: streams.into(), securities, ..Rewrite::default() };
+    let layout = bundle::Layout::new(&sdp, &rewrite, state);
     sdp.anchor(&Anchoring {
         username: "-",
         session_id: state.session(),
         version: state.version(),
         address,
-        streams,
+        streams: layout.anchors(),
         rtcp_mux: true,
         crypto: true,
         dtls: true,
     });
-    sdp.secure(&securities, streams);
+    layout.secure(&mut sdp);
     let renewed = state.draft(&mut sdp, address);
     state.revise(renewed, Revision::Own);
 }

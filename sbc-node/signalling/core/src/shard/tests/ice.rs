@@ -284,7 +284,8 @@ fn rfc8842_4_a_transferred_browser_keeps_its_keys_until_another_endpoint_answers
         let invite = call(&mut w, SDP_A);
         let up = answered(&mut w, invite, &description(Dtls, Full, "active", "phone"));
         let key = |n| MasterKey::new(Suite::AeadAes128Gcm, &[n; 28]).unwrap();
-        let keys = Box::new(SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 });
+        let keys =
+            Box::new(SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false });
         let session = *w.anchor.sessions.keys().next().unwrap();
         w.input(Input::MediaSecured { session, stream: 0, side: Side::B, keys: keys.clone() });
         let refer = "Refer-To: <sip:+4940777@pbx.inside.example>\n";

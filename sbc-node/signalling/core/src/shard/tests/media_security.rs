@@ -474,7 +474,8 @@ fn lost_call() -> (ReplicatedCall, UpCall) {
     let up = answered(&mut w, invite, &sdes(KEY));
     let session = *w.anchor.sessions.keys().next().unwrap();
     let key = |n| MasterKey::new(Suite::AeadAes128Gcm, &[n; 28]).unwrap();
-    let keys = Box::new(SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 });
+    let keys =
+        Box::new(SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0, has_plain_rtcp: false });
     w.input(Input::MediaSecured { session, stream: 0, side: Side::A, keys });
     (ReplicatedCall { answered_ms: 0, ..w.records.last().unwrap().clone() }, up)
 }
@@ -569,7 +570,12 @@ fn a_call_says_how_each_leg_is_encrypted() {
         if a == "dtls" {
             let session = *w.anchor.sessions.keys().next().unwrap();
             let key = MasterKey::new(Suite::AeadAes128Gcm, &[1; 28]).unwrap();
-            let keys = Box::new(SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0 });
+            let keys = Box::new(SrtpKeys {
+                ours: key.clone(),
+                theirs: key,
+                mki_len: 0,
+                has_plain_rtcp: false,
+            });
             w.input(Input::MediaSecured { session, stream: 0, side: Side::A, keys });
             assert_eq!(shown(&mut w).0, "dtls AEAD_AES_128_GCM");
         }
@@ -579,4 +585,43 @@ fn a_call_says_how_each_leg_is_encrypted() {
         let recorded = [&media.a, &media.b].map(|side| side.encryption.unwrap().to_string());
         assert_eq!((recorded[0].clone(), recorded[1].clone()), last);
     }
+}
+
+#[test]
+fn rfc4568_6_3_2_unencrypted_rtcp_is_accepted_and_repeated() {
+    let mut w = world(Some(Sdes), Some(Plain));
+    let invite = call(&mut w, &sdes(&format!("{KEY} UNENCRYPTED_SRTCP")));
+    let answer = body(&answered(&mut w, invite, SDP_B).ok);
+    assert!(line(&answer, "a=crypto:1 ").ends_with(" UNENCRYPTED_SRTCP"), "{answer}");
+    assert!(matches!(
+        protection(&w, Side::A).keys,
+        Keys::Sdes(SrtpKeys { has_plain_rtcp: true, .. })
+    ));
+}
+
+#[test]
+fn rfc5761_5_1_1_rtcp_has_its_own_port_unless_both_offer_and_answer_have_rtcp_mux() {
+    for (offered, accepted) in [(true, false), (false, true), (true, true)] {
+        let with = |port: u16, has_mux: bool| {
+            let mux = if has_mux { "a=rtcp-mux\n" } else { "" };
+            format!("{HEAD}m=audio {port} RTP/AVP 8\n{mux}")
+        };
+        let mut w = world(None, None);
+        let invite = call(&mut w, &with(40_000, offered));
+        answered(&mut w, invite, &with(50_000, accepted));
+        for (side, port) in [(Side::A, 40_001), (Side::B, 50_001)] {
+            let remote = w.anchor.side(0, side).remote.unwrap();
+            assert_eq!((remote.rtcp_mux, remote.rtcp.unwrap().port()), (offered && accepted, port));
+        }
+    }
+}
+
+#[test]
+fn the_relay_learns_the_host_of_the_signalling_if_sdp_names_another_one() {
+    let mut w = world(None, None);
+    let invite = call(&mut w, &format!("{HEAD}m=audio 40000 RTP/AVP 8\n"));
+    let own = HEAD.replace("192.0.2.55", &Who::B.addr().ip().to_string());
+    answered(&mut w, invite, &format!("{own}m=audio 50000 RTP/AVP 8\n"));
+    let hosts = Side::BOTH.map(|side| w.anchor.side(0, side).proved_host);
+    assert_eq!(hosts, [Some(Who::A.addr().ip()), None]);
 }

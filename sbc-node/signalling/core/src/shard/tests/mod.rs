@@ -129,6 +129,7 @@ mod uri_forms;
 mod user_calls;
 mod user_directory;
 mod users;
+mod video;
 mod visits;
 mod wire_form;
 mod world;
