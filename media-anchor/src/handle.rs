@@ -3,15 +3,15 @@
 //! All calls are synchronous and short. Ports are allocated and sockets bound here, so that a
 //! refusal is known at once. Everything else is posted to the session's relay thread.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use media_types::{
-    COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, Remote, Side,
-    SideSpec, SourceCheckpoint, StreamKind, Tally,
+    COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, ProvedHosts,
+    Remote, Side, SideSpec, SourceCheckpoint, StreamKind, Tally,
 };
 
 use crate::config::MAX_STREAMS;
@@ -198,6 +198,7 @@ impl Handle {
         address.ports.give_to(pair.port, place);
         if let Some(entry) = self.sessions.get_mut(&id) {
             entry.set_side(index, side, kind, cell, new);
+            entry.is_answered |= new.taken && side == Side::B;
         }
         Ok(new.local)
     }
@@ -275,10 +276,12 @@ impl Handle {
         }
     }
 
-    /// Lets keepalives from `host` latch the streams of a side. Call it for a host that has exchanged SIP
-    /// messages with us and may be the endpoint's NAT.
-    pub fn prove_host(&mut self, id: SessionId, side: Side, host: IpAddr) {
-        self.post(id, Message::Command(Command::ProveHost { id, side, host }), false);
+    /// Sets the hosts whose keepalives may latch the streams of a side.
+    pub fn prove_hosts(&mut self, id: SessionId, side: Side, hosts: ProvedHosts) {
+        let known = self.sessions.get_mut(&id).and_then(|it| it.proved_hosts.get_mut(slot(side)));
+        if known.is_some_and(|known| std::mem::replace(known, hosts) != hosts) {
+            self.post(id, Message::Command(Command::ProveHosts { id, side, hosts }), false);
+        }
     }
 
     /// Lets two streams exchange the ports of a side, with their ICE session and keys. A BUNDLE group

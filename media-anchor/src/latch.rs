@@ -34,6 +34,9 @@ const RAW_PACKETS: u8 = 2;
 /// Sequence numbers of a consistent source advance by less than this.
 const MAX_ADVANCE: u16 = 100;
 
+/// After this silence, keepalives from another port mean a new NAT binding. Phones send one every 15 to 30 s.
+const KEEPALIVE_LOST: Duration = Duration::from_secs(40);
+
 /// SSRC and sequence number of a packet; `None` if the media has no RTP header.
 pub(crate) type Ident = Option<(u32, u16)>;
 
@@ -53,6 +56,8 @@ pub(crate) struct SideLatch {
     restored: bool,
     /// SRTP has proved that the endpoint has another address than before, as after a new NAT binding.
     has_moved: bool,
+    /// The source of early media. If a third party has replaced it during a pause, it gets its place back.
+    early: Option<SocketAddr>,
 }
 
 /// The method of finding the endpoint of a side.
@@ -99,8 +104,9 @@ enum State {
 #[derive(Clone, Debug, Default)]
 struct Probation {
     incumbent: Option<Incumbent>,
-    /// The source of the first keepalive. It receives media until a source of media is found.
-    keepalive: Option<SocketAddr>,
+    /// The source of keepalives, and the time of its last one. It receives media until a source of media is
+    /// found.
+    keepalive: Option<(SocketAddr, Instant)>,
     candidates: Vec<Candidate>,
     /// An offer/answer has cut a probation short. Its source may be about to leave, like an incumbent.
     is_repeated: bool,
@@ -160,6 +166,7 @@ impl SideLatch {
             matches!(&self.state, State::Learning(probation) if probation.has_begun());
         (self.signalled, self.mode) = (rtp, Some(mode));
         self.has_moved &= !moved;
+        self.early = self.early.filter(|_| !moved && !relearn);
         self.state = match (std::mem::take(&mut self.state), rtp) {
             // A hold by c=0.0.0.0 keeps the learnt address, unless `relearn` is set.
             (state @ State::Latched { .. }, None) if !relearn => state,
@@ -185,6 +192,7 @@ impl SideLatch {
             State::Closed | State::Latched { .. } => true,
         };
         if is_heard {
+            self.early = Some(addr);
             let incumbent = Some(Incumbent { addr, standing: Standing::Early, heard: None });
             self.state = State::Learning(Box::new(Probation { incumbent, ..Probation::default() }));
         }
@@ -225,6 +233,10 @@ impl SideLatch {
             self.confirm();
             return Judgement::Accept;
         }
+        let is_replaced = |known| known != src && Some(known) != self.signalled;
+        if self.early == Some(src) && self.learnt().is_some_and(is_replaced) {
+            return self.latch(src);
+        }
         let by_host = self.is_signalled_host(src);
         let mode = self.mode.unwrap_or(Mode::Off);
         match &mut self.state {
@@ -232,6 +244,8 @@ impl SideLatch {
             State::Latched { addr } if *addr == src => Judgement::Accept,
             // The gateway sends from two ports.
             State::Latched { addr } if from_signalled && addr.ip() == src.ip() => Judgement::Accept,
+            // A private address in SDP is easy to guess and to forge.
+            State::Latched { .. } if from_signalled && mode == Mode::Force => Judgement::Accept,
             // Until now, a media server has sent that SDP does not name.
             State::Latched { .. } if from_signalled => self.latch(src),
             State::Latched { .. } => Judgement::Stranger,
@@ -278,14 +292,23 @@ impl SideLatch {
 
     /// Takes a keepalive from a host that SIP has proved: STUN, RTCP or any other datagram that is not media
     /// (RFC 6263 §4). An endpoint that only receives opens its NAT with these. Returns whether it was learnt.
-    pub(crate) fn keepalive(&mut self, src: SocketAddr) -> bool {
+    pub(crate) fn keepalive(&mut self, now: Instant, src: SocketAddr) -> bool {
         let may_learn = !self.trusts_sdp() && !self.is_signalled_host(src);
         let State::Learning(probation) = &mut self.state else { return false };
-        if !may_learn || probation.keepalive.is_some() || probation.sender().is_some() {
+        let former = probation.keepalive;
+        let is_taken = former.is_some_and(|(addr, at)| addr != src && now < at + KEEPALIVE_LOST);
+        if !may_learn || is_taken || probation.sender().is_some() {
             return false;
         }
-        probation.keepalive = Some(src);
-        true
+        probation.keepalive = Some((src, now));
+        former.is_none_or(|(addr, _)| addr != src)
+    }
+
+    /// Forgets the source of keepalives, because the side has another peer now.
+    pub(crate) fn forget_keepalive(&mut self) {
+        if let State::Learning(probation) = &mut self.state {
+            probation.keepalive = None;
+        }
     }
 
     /// Whether `src` would become the endpoint if SRTP proved it, although learning refuses it.
@@ -302,6 +325,7 @@ impl SideLatch {
     pub(crate) fn move_to(&mut self, src: SocketAddr) {
         // An endpoint that has received where it sent from does so at its new address too.
         self.has_moved = !self.trusts_sdp() && self.destination() == self.learnt();
+        self.early = None;
         self.state = State::Latched { addr: src };
     }
 
@@ -337,7 +361,7 @@ impl SideLatch {
                 let is_early =
                     |known: Incumbent| known.standing == Standing::Early && known.addr == src;
                 (signalled && self.trusts_sdp())
-                    || probation.sender().or(probation.keepalive) == Some(src)
+                    || probation.sender().or(probation.keepalive.map(|(addr, _)| addr)) == Some(src)
                     || probation.incumbent.is_some_and(is_early)
             }
             State::Latched { addr } => *addr == src || signalled,
@@ -370,7 +394,7 @@ impl SideLatch {
             State::Learning(probation) => {
                 let keepalive = probation.keepalive.filter(|_| probation.sender().is_none());
                 let known = probation.incumbent.filter(|it| it.standing != Standing::Outdated);
-                keepalive.or(known.map(|known| known.addr))
+                keepalive.map(|(addr, _)| addr).or(known.map(|known| known.addr))
             }
             State::Latched { addr } => Some(*addr),
         }

@@ -112,7 +112,9 @@ impl Bench {
 
 #[test]
 fn a_learnt_source_gives_way_to_the_signalled_one_at_any_time() {
-    for mode in [Mode::Auto, Mode::Force, Mode::ForceOwnHost] {
+    let mut forced = Bench::latched(Mode::Force, 2);
+    assert_eq!([1, 2].map(|from| forced.at(60_000, from)), [Judgement::Accept; 2]);
+    for mode in [Mode::Auto, Mode::ForceOwnHost] {
         let mut bench = Bench::latched(mode, 2);
         assert_eq!(bench.at(60_000, 1), Judgement::Latched, "{mode:?}");
         assert_eq!(bench.latch.destination(), Some(signalled()));
@@ -158,20 +160,35 @@ fn a_third_party_cannot_use_the_answer_to_replace_a_source_that_goes_on() {
 }
 
 #[test]
+fn the_source_of_early_media_gets_its_place_back_after_a_pause() {
+    for pause_packets in [20, 500] {
+        let mut bench = Bench::latched(Mode::Force, 2);
+        bench.latch.answered();
+        for n in 0..pause_packets {
+            bench.at(5_000 + n * 20, 3);
+        }
+        assert_eq!(bench.at(20_000, 2), Judgement::Latched);
+        assert_eq!(bench.at(20_010, 3), Judgement::Stranger);
+    }
+}
+
+#[test]
 fn a_keepalive_gives_a_destination_but_never_replaces_a_source_of_media() {
+    let start = Instant::now();
     for mode in [Mode::Auto, Mode::Force] {
         let mut bench = Bench::new(mode);
-        assert!(bench.latch.keepalive(addr(2)));
-        assert!(!bench.latch.keepalive(addr(3)), "the first one stays");
+        assert!(bench.latch.keepalive(start, addr(2)));
+        assert!(!bench.latch.keepalive(start, addr(3)), "the first one stays");
         assert_eq!(bench.latch.destination(), Some(addr(2)));
         assert!(bench.latch.is_endpoint(addr(2)), "its RTCP is relayed");
+        assert!(bench.latch.keepalive(start + KEEPALIVE_LOST, addr(3)), "a new NAT binding");
         for n in 0..20 {
             bench.at(n * 20, 4);
         }
-        assert!(!bench.latch.keepalive(addr(2)));
+        assert!(!bench.latch.keepalive(start, addr(2)));
         assert_eq!(bench.latch.destination(), Some(addr(4)));
     }
-    assert!(!Bench::new(Mode::Off).latch.keepalive(addr(2)));
+    assert!(!Bench::new(Mode::Off).latch.keepalive(start, addr(2)));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use media_types::{Local, Remote, Side, SideSpec, StreamKind};
+use media_types::{Local, ProvedHosts, Remote, Side, SideSpec, StreamKind};
 
 use crate::cells::StreamCell;
 use crate::config::MAX_STREAMS;
@@ -23,6 +23,8 @@ pub(crate) struct SessionPorts {
     pub(crate) may_fork: bool,
     /// An offer has had its final answer.
     pub(crate) is_answered: bool,
+    /// For sides A and B.
+    pub(crate) proved_hosts: [ProvedHosts; 2],
 }
 
 /// The ports of a stream.

@@ -2,7 +2,6 @@
 //!
 //! It keeps what the relay cannot take yet, and translates counters.
 
-use std::net::IpAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
 use sbc_core::contract::{Input, MediaReport, RecordedFile};
 use sbc_core::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, MsrpStream, MsrpTerms, Processing,
-    Protection, Remote, Side, SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats,
-    Taken, Tally,
+    Protection, ProvedHosts, Remote, Side, SideSpec, SideStats, SourceCheckpoint, StreamKind,
+    StreamStats, Taken, Tally,
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
@@ -229,8 +228,8 @@ impl Anchor for ShardAnchor {
         self.handle.send_digit(session(id), index, side, digit)
     }
 
-    fn prove_host(&mut self, id: MediaId, side: Side, host: IpAddr) {
-        self.handle.prove_host(session(id), side, host);
+    fn prove_hosts(&mut self, id: MediaId, side: Side, hosts: ProvedHosts) {
+        self.handle.prove_hosts(session(id), side, hosts);
     }
 
     fn swap_transport(

@@ -82,12 +82,10 @@ impl Crypto {
     }
 }
 
-/// Whether a session parameter leaves the packets as they are (§6.3): the hint at a window size, the
-/// default order of FEC, and a parameter that its writer has marked as optional by a dash (§6.3.7).
+/// Whether a session parameter leaves the packets as they are (§6.3): only the window size hint
+/// does.
 fn is_harmless(parameter: &str) -> bool {
     parameter.get(..4).is_some_and(|name| name.eq_ignore_ascii_case("WSH="))
-        || parameter.eq_ignore_ascii_case("FEC_ORDER=FEC_SRTP")
-        || parameter.starts_with('-')
 }
 
 /// Decodes the key with or without its padding, which some peers leave out.
@@ -114,9 +112,9 @@ mod tests {
     }
 
     #[test]
-    fn rfc4568_6_3_unencrypted_rtcp_is_repeated_and_optional_parameters_are_not() {
+    fn rfc4568_6_3_unencrypted_rtcp_is_repeated_and_the_window_size_is_not() {
         let line = format!("1 AES_CM_128_HMAC_SHA1_80 inline:{KEY}");
-        let parameters = "-vendor=1 unencrypted_srtcp FEC_ORDER=FEC_SRTP";
+        let parameters = "unencrypted_srtcp WSH=64";
         let crypto = Crypto::parse(&format!("{line} {parameters}")).unwrap();
         assert_eq!(**crypto.expose(), format!("{line} UNENCRYPTED_SRTCP"));
     }

@@ -70,14 +70,15 @@ mod work_tests;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
 use media_types::{
-    Digit, Keys, OwnRtcp, Processing, Protection, Remote, Side, SourceCheckpoint, StreamKind,
+    Digit, Keys, OwnRtcp, Processing, Protection, ProvedHosts, Remote, Side, SourceCheckpoint,
+    StreamKind,
 };
 use slab::Slab;
 
@@ -253,11 +254,11 @@ pub(crate) enum Command {
     Answered {
         id: SessionId,
     },
-    /// Keepalives from this host may latch the streams of a side.
-    ProveHost {
+    /// Keepalives from these hosts may latch the streams of a side.
+    ProveHosts {
         id: SessionId,
         side: Side,
-        host: IpAddr,
+        hosts: ProvedHosts,
     },
     /// Two streams exchange the ports and keys of a side.
     SwapTransport {
@@ -505,7 +506,7 @@ impl Engine {
                 streams.for_each(|stream| stream.side_mut(Side::B).latch.answered());
                 self.changed(now, id);
             }
-            Command::ProveHost { id, side, host } => self.prove_host(id, side, host),
+            Command::ProveHosts { id, side, hosts } => self.prove_hosts(now, id, side, hosts),
             Command::SwapTransport { id, streams, side } => self.swap_transport(id, streams, side),
             Command::KeyFrame { id, stream, side } => {
                 if let Some(slot) = self.slot(id) {

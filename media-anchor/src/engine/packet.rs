@@ -1,20 +1,17 @@
 //! Decides whether a received datagram is relayed, consumed or dropped.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Instant;
 
-use media_types::{COPY_STREAMS, Side, StreamKind};
+use media_types::{COPY_STREAMS, ProvedHosts, Side, StreamKind};
 
 use super::session::{Session, Stream};
 use super::{At, Engine, Output, Verdict};
 use crate::events::Event;
-use crate::ids::{Component, SessionId};
+use crate::ids::{Component, SessionId, slot};
 use crate::latch::{Ident, Judgement};
 use crate::rtp::{self, Packet, RtpHeader, classify};
 use crate::stats::DropReason;
-
-/// The most proved hosts of a session. The oldest one gives way, as after a phone has changed its network.
-const PROVED_HOSTS_MAX: usize = 4;
 
 /// The content of a datagram, given the kind of its stream.
 enum Content {
@@ -195,19 +192,26 @@ impl Engine {
         Verdict::Relay { by, to: addr, component: Component::Rtp, len: data.len() }
     }
 
-    pub(super) fn prove_host(&mut self, id: SessionId, side: Side, host: IpAddr) {
-        let Some(hosts) = self.session_mut(id).map(|it| &mut it.proved_hosts) else { return };
-        hosts.retain(|known| *known != (side, host));
-        if hosts.len() == PROVED_HOSTS_MAX {
-            hosts.remove(0);
+    pub(super) fn prove_hosts(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        side: Side,
+        hosts: ProvedHosts,
+    ) {
+        let Some(session) = self.session_mut(id) else { return };
+        let Some(known) = session.proved_hosts.get_mut(slot(side)) else { return };
+        if std::mem::replace(known, hosts) != ProvedHosts::default() {
+            session.streams_mut().for_each(|stream| stream.side_mut(side).latch.forget_keepalive());
+            self.changed(now, id);
         }
-        hosts.push((side, host));
     }
 
     /// Latches the source of a datagram that is not media, if SIP has proved its host.
     fn learn_from_keepalive(&mut self, now: Instant, at: At, src: SocketAddr) {
         let Some(session) = self.sessions.get_mut(at.slot as usize) else { return };
-        if at.component != Component::Rtp || !session.proved_hosts.contains(&(at.side, src.ip())) {
+        let hosts = session.proved_hosts.get(slot(at.side));
+        if at.component != Component::Rtp || !hosts.is_some_and(|it| it.contains(&Some(src.ip()))) {
             return;
         }
         let Some(side) = session.stream_mut(at.stream).map(|it| it.side_mut(at.side)) else {
@@ -215,7 +219,7 @@ impl Engine {
         };
         if side.agent(Component::Rtp).is_none()
             && self.addresses.usable(src)
-            && side.latch.keepalive(src)
+            && side.latch.keepalive(now, src)
         {
             self.latched(now, at, src);
         }

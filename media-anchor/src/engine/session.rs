@@ -1,12 +1,12 @@
 //! The state of sessions, their streams and their sides.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_crypto::cache::prefetch;
 use media_crypto::ice::Agent;
-use media_types::{Feedback, Latch, Remote, Side, StreamKind};
+use media_types::{Feedback, Latch, ProvedHosts, Remote, Side, StreamKind};
 
 use super::bundle::Bundled;
 use super::event_counter::EventCounter;
@@ -41,8 +41,8 @@ pub(super) struct Session {
     lines: u8,
     pub(super) closing: bool,
     pub(super) had_kernel_flows: bool,
-    /// The hosts of sides A and B that have exchanged SIP messages with us, if they may be NATs.
-    pub(super) proved_hosts: Vec<(Side, IpAddr)>,
+    /// For sides A and B.
+    pub(super) proved_hosts: [ProvedHosts; 2],
 }
 
 pub(super) struct Stream {
@@ -110,7 +110,7 @@ impl Session {
             lines: 0,
             closing: false,
             had_kernel_flows: false,
-            proved_hosts: Vec::new(),
+            proved_hosts: Default::default(),
         }
     }
 

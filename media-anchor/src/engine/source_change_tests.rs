@@ -38,8 +38,16 @@ impl Bench {
 #[test]
 fn only_a_proved_host_latches_a_stream_by_keepalives() {
     let mut bench = Bench::with_latch(Latch::Force);
-    bench.command(Command::ProveHost { id: bench.id(), side: Side::A, host: nat().ip() });
-    bench.command(Command::ProveHost { id: bench.id(), side: Side::B, host: stranger().ip() });
+    bench.command(Command::ProveHosts {
+        id: bench.id(),
+        side: Side::A,
+        hosts: [Some(nat().ip()), None],
+    });
+    bench.command(Command::ProveHosts {
+        id: bench.id(),
+        side: Side::B,
+        hosts: [Some(stranger().ip()), None],
+    });
     for keepalive in [&STUN[..], &[], &crate::rtp::empty_report(7)] {
         assert!(!bench.is_relayed(stranger(), keepalive));
     }
@@ -47,6 +55,11 @@ fn only_a_proved_host_latches_a_stream_by_keepalives() {
     assert!(!bench.is_relayed(nat(), &STUN));
     assert_eq!(bench.destination(), Some(nat()));
     assert_eq!(bench.cell.stats().a.latched, Some(nat()), "for the next node");
+
+    // Another fork answers the call.
+    bench.command(Command::ProveHosts { id: bench.id(), side: Side::A, hosts: [None; 2] });
+    assert!(!bench.is_relayed(nat(), &STUN));
+    assert_eq!(bench.destination(), None);
 }
 
 #[test]
@@ -76,6 +89,11 @@ fn a_recording_of_an_earlier_source_does_not_move_an_encrypted_stream() {
         earlier[11] = 99;
         assert!(!bench.is_relayed(stranger(), &phone.seal(&earlier)));
     }
+    // After an offer, the numbers of the present source may begin again.
+    let recording: Vec<_> = (2..2_000).map(|sequence| phone.seal(&rtp(sequence))).collect();
+    assert!(bench.is_relayed(endpoint(Side::A), &phone.seal(&rtp(2_000))));
+    bench.protect(Side::A, sdes(&keys));
+    assert!(!recording.iter().any(|packet| bench.is_relayed(stranger(), packet)));
     assert_eq!(bench.destination(), Some(endpoint(Side::A)));
 }
 

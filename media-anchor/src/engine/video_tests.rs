@@ -117,7 +117,6 @@ impl Call {
             transport: self.transport,
             mid: stream.to_string().into(),
             mid_extension: Some(MID_ID),
-            needs_mid: stream != AUDIO,
             payload_types: [payload_type(stream)].into_iter().collect(),
             ssrcs: [900 + u32::from(stream)].into_iter().collect(),
         };

@@ -11,7 +11,7 @@ mod quality;
 mod recording;
 mod source;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::Deserialize;
 
@@ -122,6 +122,9 @@ pub struct Remote {
     pub receives: bool,
     pub latch: Latch,
 }
+
+/// The hosts that have exchanged SIP messages with us for a side, and may be the NAT of its endpoint.
+pub type ProvedHosts = [Option<IpAddr>; 2];
 
 /// The local addresses of one side of one stream, as advertised to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -49,8 +49,6 @@ pub struct Bundle {
     pub mid: Box<str>,
     /// The ID of the RTP header extension that carries the MID, if both ends have agreed on one.
     pub mid_extension: Option<u8>,
-    /// Another stream of the group has the same payload type, so packets to the endpoint need the MID.
-    pub needs_mid: bool,
     /// The payload types that the endpoint may send in this stream.
     pub payload_types: SmallVec<[u8; 16]>,
     /// The sources that the endpoint has announced in `a=ssrc`.

@@ -253,9 +253,10 @@ impl Receiver {
             (Guess::Restarted(_), Some(restarted)) if restarted.taken >= SETTLED => true,
             (guess, _) => source.window.age(guess.index()) == Age::New,
         };
-        let is_ahead = guess.index() > source.current().highest;
+        // Packets that seem to restart the numbering may be a recording.
+        let is_ahead = matches!(guess, Guess::Known(index) if index > source.window.highest);
         source.take(header.sequence, guess)?;
-        self.newest = self.fresh && is_ahead && source.current().highest == guess.index();
+        self.newest = is_ahead;
         self.sources[at..].rotate_left(1);
         Ok(())
     }

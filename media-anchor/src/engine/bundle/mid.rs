@@ -17,7 +17,7 @@ struct Extension {
     start: usize,
     /// The offset of the payload.
     end: usize,
-    /// The length of each element's header: 1 or 2.
+    /// The length of each element's header: 1 or 2. 0 for a profile that has no such elements.
     form: usize,
 }
 
@@ -33,7 +33,7 @@ fn extension_at(packet: &[u8]) -> Option<usize> {
 }
 
 impl Extension {
-    /// `None` if the packet has no extension, or one of an unknown profile.
+    /// `None` if the packet has no extension.
     fn of(packet: &[u8]) -> Option<Extension> {
         if packet.first()? & HAS_EXTENSION == 0 {
             return None;
@@ -45,7 +45,7 @@ impl Extension {
         } else if [profile, variant & 0xf0] == TWO_BYTES {
             2
         } else {
-            return None;
+            0
         };
         let end = start + 4 + usize::from(u16::from_be_bytes([high, low])) * 4;
         (end <= packet.len()).then_some(Extension { start, end, form })
@@ -54,7 +54,7 @@ impl Extension {
 
 /// The element with an ID.
 pub(super) fn find(packet: &[u8], wanted: u8) -> Option<Element> {
-    let extension = Extension::of(packet)?;
+    let extension = Extension::of(packet).filter(|extension| extension.form != 0)?;
     let elements = packet.get(..extension.end)?;
     let mut at = extension.start + 4;
     loop {
@@ -97,28 +97,27 @@ impl Element {
     }
 }
 
-/// Adds a MID to the packet in `buffer[..len]`, and returns its new length. `None` if the packet stays as
-/// it is, because its extension cannot take the element.
+/// Adds a MID to the packet in `buffer[..len]`, and returns its new length. An extension that cannot take
+/// the element is replaced. `None` if the packet stays as it is.
 pub(super) fn insert(buffer: &mut [u8], len: usize, id: u8, mid: &[u8]) -> Option<usize> {
-    let packet = buffer.get(..len)?;
+    let packet = buffer.get(..len).filter(|_| (1..=MID_MAX).contains(&mid.len()))?;
     let start = extension_at(packet).filter(|start| *start <= len)?;
-    let present =
-        if packet.first()? & HAS_EXTENSION == 0 { None } else { Some(Extension::of(packet)?) };
+    let former = Extension::of(packet);
+    let payload = former.as_ref().map_or(start, |extension| extension.end);
     let usual_form = if id > ONE_BYTE_ID_MAX { 2 } else { 1 };
+    let present = former.filter(|extension| extension.form >= usual_form);
     let form = present.as_ref().map_or(usual_form, |extension| extension.form);
-    if form < usual_form || !(1..=MID_MAX).contains(&mid.len()) {
-        return None;
-    }
     let mid_len = u8::try_from(mid.len()).ok()?;
     let element_len = (form + mid.len()).next_multiple_of(4);
     // The new element comes first, so the rest of the packet moves as a whole.
     let (moved, former_len) = match &present {
         Some(extension) => (start + 4, extension.end - start - 4),
-        None => (start, 0),
+        None => (payload, 0),
     };
     let words = u16::try_from((former_len + element_len) / 4).ok()?;
     let target = start + 4 + element_len;
-    let grown = buffer.get_mut(..len + target - moved)?;
+    let new_len = len + target - moved;
+    let grown = buffer.get_mut(..len.max(new_len))?;
     grown.copy_within(moved..len, target);
     *grown.first_mut()? |= HAS_EXTENSION;
     let (header, element) = grown.get_mut(start..target)?.split_first_chunk_mut::<4>()?;
@@ -129,7 +128,7 @@ pub(super) fn insert(buffer: &mut [u8], len: usize, id: u8, mid: &[u8]) -> Optio
     let head: &[u8] = if form == 1 { &[id << 4 | (mid_len - 1)] } else { &[id, mid_len] };
     let bytes = head.iter().chain(mid).chain(std::iter::repeat(&0));
     element.iter_mut().zip(bytes).for_each(|(place, byte)| *place = *byte);
-    Some(grown.len())
+    Some(new_len)
 }
 
 #[cfg(test)]
@@ -165,7 +164,8 @@ mod tests {
         for (before, id, after) in cases {
             assert_eq!(with_mid(&packet(before), id, b"1"), Some(packet(after)));
         }
-        assert_eq!(with_mid(&packet(&[0xab, 0xcd, 0, 0]), 4, b"1"), None, "another profile");
+        let foreign = packet(&[0xab, 0xcd, 0, 2, 1, 2, 3, 4, 5, 6, 7, 8]);
+        assert_eq!(with_mid(&foreign, 4, b"1"), with_mid(&packet(&[]), 4, b"1"));
     }
 
     #[test]

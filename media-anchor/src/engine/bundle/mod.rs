@@ -99,7 +99,6 @@ impl Session {
         let own = self.stream_mut(index).ok_or(DropReason::NoPeer)?.side_mut(side);
         if let Some(Bundled { terms, .. }) = own.bundle.as_deref()
             && let Some(id) = terms.mid_extension
-            && terms.needs_mid
             && component == Component::Rtp
         {
             len = mid::insert(buffer, len, id, terms.mid.as_bytes()).unwrap_or(len);

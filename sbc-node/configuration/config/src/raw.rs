@@ -276,8 +276,8 @@ pub(super) struct Media {
     /// Time that the SBC waits for media from the SDP address before it latches to another source.
     /// A previous source must have been silent for this long. Default: `"200ms"`.
     pub(super) learning_grace: Option<Span>,
-    /// Period in which the SBC can still switch from a latched source to the SDP address, or to a
-    /// new port after an offer/answer exchange. Default: `"3s"`.
+    /// Period after an offer/answer exchange in which the SBC can still switch from the latched source
+    /// to a new one. Default: `"3s"`.
     pub(super) learning_window: Option<Span>,
 }
 

@@ -6,14 +6,15 @@
 
 use std::any::Any;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
     AmrBand, AmrFormat, AudioCodec, Digit, FaxReport, InterfaceId, Interval, Keys, Latch, Local,
-    MediaError, Mos, Play, PlayMode, Processing, Protection, Quality, RecordingFault, Remote,
-    Renumbering, Side, SideSpec, SourceCheckpoint, SrtpKeys, StreamKind, Tally, Transcoding,
+    MediaError, Mos, Play, PlayMode, Processing, Protection, ProvedHosts, Quality, RecordingFault,
+    Remote, Renumbering, Side, SideSpec, SourceCheckpoint, SrtpKeys, StreamKind, Tally,
+    Transcoding,
 };
 
 #[cfg(test)]
@@ -263,8 +264,8 @@ pub trait Anchor: Any {
         Err(MediaError::Unknown)
     }
 
-    /// Lets keepalives from `host` latch the streams of a side. The host has exchanged SIP messages with us.
-    fn prove_host(&mut self, _id: MediaId, _side: Side, _host: IpAddr) {}
+    /// Sets the hosts whose keepalives may latch the streams of a side.
+    fn prove_hosts(&mut self, _id: MediaId, _side: Side, _hosts: ProvedHosts) {}
 
     /// Moves the ports of a BUNDLE group, with their ICE session and keys, from the first of two bound
     /// streams to the second. The first stream gets the ports of the second.

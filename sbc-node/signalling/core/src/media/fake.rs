@@ -9,8 +9,9 @@ use std::time::Duration;
 use media_types::COPY_STREAMS;
 
 use super::{
-    Anchor, Digit, Fingerprint, Keys, Local, MediaError, MediaId, Processing, Protection, Remote,
-    Side, SideSpec, SideStats, SourceCheckpoint, SrtpKeys, StreamKind, StreamStats, Taken, Tally,
+    Anchor, Digit, Fingerprint, Keys, Local, MediaError, MediaId, Processing, Protection,
+    ProvedHosts, Remote, Side, SideSpec, SideStats, SourceCheckpoint, SrtpKeys, StreamKind,
+    StreamStats, Taken, Tally,
 };
 use crate::sdp::{AddressClass, address_class};
 
@@ -61,8 +62,7 @@ pub struct Port {
     pub tally: Tally,
     /// The number of key frames that the endpoint was asked for.
     pub key_frame_requests: usize,
-    /// The last host whose keepalives may latch the side.
-    pub proved_host: Option<IpAddr>,
+    pub proved_hosts: ProvedHosts,
 }
 
 impl Port {
@@ -336,11 +336,9 @@ impl Anchor for FakeAnchor {
         Ok(())
     }
 
-    fn prove_host(&mut self, id: MediaId, side: Side, host: IpAddr) {
+    fn prove_hosts(&mut self, id: MediaId, side: Side, hosts: ProvedHosts) {
         let ports = self.sessions.get_mut(&id).into_iter().flatten();
-        ports
-            .filter(|((_, of), _)| *of == side)
-            .for_each(|(_, port)| port.proved_host = Some(host));
+        ports.filter(|((_, of), _)| *of == side).for_each(|(_, port)| port.proved_hosts = hosts);
     }
 
     fn swap_transport(

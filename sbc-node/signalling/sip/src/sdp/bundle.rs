@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::line::Line;
 use super::media::{Media, Protocol};
+use super::parse::STREAMS_MAX;
 use super::session::Sdp;
 
 const MID_EXTENSION: &str = "urn:ietf:params:rtp-hdrext:sdes:mid";
@@ -73,13 +74,15 @@ impl Media<'_> {
 }
 
 impl<'a> Sdp<'a> {
-    /// The MIDs of each `a=group:BUNDLE`.
+    /// The MIDs of each `a=group:BUNDLE`. Surplus ones are ignored, because each costs a search.
     fn groups(&self) -> impl Iterator<Item = impl Iterator<Item = &str> + Clone> {
         let groups = self.session.iter().filter(|line| line.is_attribute("group"));
-        groups.filter_map(|line| {
-            let mut words = line.attribute()?.1.split_ascii_whitespace();
-            words.next()?.eq_ignore_ascii_case("BUNDLE").then_some(words)
-        })
+        groups
+            .filter_map(|line| {
+                let mut words = line.attribute()?.1.split_ascii_whitespace();
+                words.next()?.eq_ignore_ascii_case("BUNDLE").then_some(words.take(STREAMS_MAX))
+            })
+            .take(STREAMS_MAX)
     }
 
     /// The stream whose ports the BUNDLE group of stream `index` uses: the first of the group

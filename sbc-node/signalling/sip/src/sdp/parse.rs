@@ -8,7 +8,7 @@ use super::session::Sdp;
 use crate::lines::{Lines, any, position2};
 
 /// Maximum number of `m=` lines.
-const STREAMS_MAX: usize = 32;
+pub(super) const STREAMS_MAX: usize = 32;
 /// Maximum number of lines.
 const LINES_MAX: usize = 1000;
 /// Maximum number of damaged lines that are skipped.
@@ -143,6 +143,14 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     sdp.check()?;
     sdp.share_group_port();
     Ok(sdp)
+}
+
+impl Sdp<'_> {
+    /// Whether our additions have made the SDP too long to be parsed again.
+    pub fn is_too_long(&self) -> bool {
+        let in_streams: usize = self.media.iter().map(|media| 1 + media.lines.len()).sum();
+        self.session.len() + in_streams > LINES_MAX
+    }
 }
 
 /// A line without the blanks before it. Those before `v=` and `m=` stay, because [`formats`] and other quick

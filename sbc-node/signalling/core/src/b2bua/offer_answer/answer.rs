@@ -66,7 +66,7 @@ impl Media {
             return self.answer(cx, &mut sdp, &mut p);
         }
         let rewrite = self.offer(cx, &mut sdp, &mut p)?;
-        Ok(self.write_for_reader(cx, &mut sdp, rewrite, &mut p))
+        self.write_for_reader(cx, &mut sdp, rewrite, &mut p)
     }
 
     /// Puts the offer of the INVITE back into force for the early dialog with leg `b`. The caller may
@@ -97,7 +97,7 @@ impl Media {
         sdp: &mut Sdp<'_>,
         mut rewrite: Rewrite,
         p: &mut Passing<'_>,
-    ) -> Bytes {
+    ) -> Result<Bytes, Refusal> {
         if p.role != Role::OurOffer {
             p.writer.sdp.set_ipv6(sdp.is_ipv6());
         }
@@ -118,8 +118,12 @@ impl Media {
         rewrite.transport = self.group_ports(p.from.other(), p.reader);
         video::restore_numbers(sdp, &rewrite.securities, p);
         let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
+        // The protection of a leg follows from our SDP, so one that we cannot read again must not count.
+        if sdp.is_too_long() {
+            return Err(not_acceptable("SDP Too Large"));
+        }
         self.exchange(p, sdp, body.clone());
-        body
+        Ok(body)
     }
 
     /// Advances the negotiations of both legs. `body` is the text of `sdp` for the reader.
@@ -224,7 +228,7 @@ impl Media {
         hold_music::answer(sdp, p, self.is_renegotiating());
         fax::answer_as_t38(sdp, p)?;
         let replaced = self.replaced_answer(p);
-        let body = self.write_for_reader(cx, sdp, rewrite, p);
+        let body = self.write_for_reader(cx, sdp, rewrite, p)?;
         let has_replaced_answer = replaced.is_some_and(|old| !self.is_same_for_reader(&old, &body))
             || self.review.is_some_and(|review| review.has_replaced_answer);
         if transcodes || has_guessed || has_replaced_answer {

@@ -35,9 +35,14 @@ fn with_group(leg: &Leg) -> Option<LegSdp<'_>> {
     in_force.0.is_some_and(has_group).then(|| LegSdp::of(in_force))
 }
 
+/// The group that is in force on a leg.
+pub(crate) fn group_of(leg: &Leg) -> Group {
+    with_group(leg).map(|sdps| agreed(&sdps)).unwrap_or_default()
+}
+
 /// The stream that has the transport of a leg's group.
 pub(super) fn transport_of(leg: &Leg) -> Option<usize> {
-    agreed(&with_group(leg)?).first().copied()
+    group_of(leg).first().copied()
 }
 
 /// The stream whose ports and keys stream `index` uses.
@@ -49,11 +54,6 @@ pub(crate) fn transport(protection: &Protection, index: usize) -> usize {
 pub(super) fn terms(leg: &LegSdp<'_>, index: usize) -> Option<Box<Bundle>> {
     let group = agreed(leg);
     let (ours, theirs) = leg.stream(index).filter(|_| group.contains(&index))?;
-    let others =
-        group.iter().filter(|other| **other != index).filter_map(|other| leg.stream(*other));
-    let received = theirs.codecs();
-    let needs_mid =
-        others.into_iter().any(|(_, other)| received.iter().any(|it| other.has_format(it.payload)));
     let mut ssrcs: SmallVec<_> = theirs.ssrcs().collect();
     ssrcs.dedup();
     ssrcs.truncate(SSRCS_MAX);
@@ -62,7 +62,6 @@ pub(super) fn terms(leg: &LegSdp<'_>, index: usize) -> Option<Box<Bundle>> {
         transport: u8::try_from(*group.first()?).ok()?,
         mid: ours.mid()?.into(),
         mid_extension: ids[0].and(ids[1]),
-        needs_mid,
         payload_types: ours.codecs().iter().map(|codec| codec.payload).collect(),
         ssrcs,
     }))

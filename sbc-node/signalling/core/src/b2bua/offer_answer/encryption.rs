@@ -620,7 +620,12 @@ fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
         pairs.into_iter().min_by_key(|(our, their)| (our.tag != their.tag, their.mki_len != 0))?;
     let ours = our.key.clone();
     let theirs = their.key.clone();
-    Some(SrtpKeys { ours, theirs, mki_len: their.mki_len, has_plain_rtcp: their.has_plain_rtcp })
+    Some(SrtpKeys {
+        ours,
+        theirs,
+        mki_len: their.mki_len,
+        has_plain_rtcp: our.has_plain_rtcp && their.has_plain_rtcp,
+    })
 }
 
 fn is_plain_answer(theirs: &Security) -> bool {

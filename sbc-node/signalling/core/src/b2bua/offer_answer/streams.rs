@@ -186,16 +186,14 @@ impl Media {
     /// keepalives can latch a stream in which it sends no media.
     pub(crate) fn prove_hosts(&self, cx: &mut Cx<'_>, side: Side, leg: &Leg) {
         let remotes = || self.streams.iter().filter_map(|stream| stream.of(side).remote);
-        for host in own_hosts(leg).into_iter().flatten() {
-            let may_be_nat = |remote: Remote| match remote.latch {
-                Latch::Auto => remote.rtp.is_some_and(|rtp| rtp.ip() != host),
+        let may_be_nat = |host: &IpAddr| {
+            remotes().any(|remote| match remote.latch {
+                Latch::Auto => remote.rtp.is_some_and(|rtp| rtp.ip() != *host),
                 Latch::Force | Latch::ForceOwnHost => true,
                 Latch::Off | Latch::Internal => false,
-            };
-            if remotes().any(may_be_nat) {
-                cx.anchor.prove_host(self.id, side, host);
-            }
-        }
+            })
+        };
+        cx.anchor.prove_hosts(self.id, side, own_hosts(leg).map(|host| host.filter(may_be_nat)));
     }
 
     /// Sets the relay's protection of the packets between us and a side's endpoint.

@@ -189,8 +189,9 @@ impl Media {
         }
         let id = self.id();
         let mut remotes = Vec::new();
+        let old = [keep_transport(a, old[0], kinds), keep_transport(b, old[1], kinds)];
         for (index, (kind, (old_a, old_b))) in
-            kinds.iter().zip(old[0].iter().zip(old[1])).enumerate()
+            kinds.iter().zip(old[0].iter().zip(&old[1])).enumerate()
         {
             let Some(kind) = *kind else {
                 self.stream_restored(StreamState::off(StreamKind::Audio));
@@ -214,6 +215,26 @@ impl Media {
         renew_sdp(cx, &mut a.sdp, &self.anchors(Side::A));
         renew_sdp(cx, &mut b.sdp, &self.anchors(Side::B));
     }
+}
+
+/// The sides of a leg's streams. If the stream with the transport of its BUNDLE group ends, the next stream of the
+/// group gets those ports and keys.
+fn keep_transport(
+    leg: &Leg,
+    sides: &[ReplicatedStreamSide],
+    kinds: &[Option<StreamKind>],
+) -> Vec<ReplicatedStreamSide> {
+    let mut sides = sides.to_vec();
+    let group = bundle::group_of(leg);
+    let heir = group.iter().find(|index| kinds.get(**index).is_some_and(Option::is_some));
+    if let (Some(&transport), Some(&heir)) = (group.first(), heir)
+        && let Ok([former, next]) = sides.get_disjoint_mut([transport, heir])
+    {
+        next.local = former.local;
+        next.latched = former.latched;
+        next.agreed = former.agreed.take();
+    }
+    sides
 }
 
 /// Whether our SDP on a leg names another host than the relay.

@@ -622,6 +622,7 @@ fn the_relay_learns_the_host_of_the_signalling_if_sdp_names_another_one() {
     let invite = call(&mut w, &format!("{HEAD}m=audio 40000 RTP/AVP 8\n"));
     let own = HEAD.replace("192.0.2.55", &Who::B.addr().ip().to_string());
     answered(&mut w, invite, &format!("{own}m=audio 50000 RTP/AVP 8\n"));
-    let hosts = Side::BOTH.map(|side| w.anchor.side(0, side).proved_host);
+    let hosts =
+        Side::BOTH.map(|side| w.anchor.side(0, side).proved_hosts.into_iter().flatten().next());
     assert_eq!(hosts, [Some(Who::A.addr().ip()), None]);
 }
