@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-use sbc_core::routing::{Price, Rate, RateTable};
-use sbc_core::stir::{Attestation, Signer as _, Statement};
+use sbc_core::routing::{NumberSet, Price, Rate, RateTable};
+use sbc_core::stir::{Attestation, Statement};
 use sbc_policy::stir::{Key, KeyConfig};
 
 const PREFIXES: u32 = 10_000_000;
@@ -71,8 +71,15 @@ fn main() {
             attestation: Attestation::Full,
             caller: "4930100",
             called: "4930200",
+            origid: "123e4567-e89b-42d3-8456-426614174000",
         };
         black_box(key.sign(u64::from(n), &statement));
+    });
+
+    let caller = |n: u32| format!("+1{}", 2_000_000_000 + u64::from(n) * 700);
+    let list: NumberSet = (0..10_000_000).map(|n| caller(n).parse().expect("a number")).collect();
+    let screen = median_us(1_000_000, |n| {
+        black_box(list.contains(&caller(n.wrapping_mul(7_919) % 11_000_000)));
     });
 
     println!("| what | measured | target |");
@@ -81,5 +88,6 @@ fn main() {
     println!("| memory of {} prefixes | {megabytes:.0} MB | 250 MB |", table.len());
     println!("| time to read them | {:.1} s | |", took.as_secs_f64());
     println!("| price of one call | {price:.2} us | 15 us |");
+    println!("| search in a list of {} callers | {screen:.2} us | 5 us |", list.len());
     println!("| signature of one caller | {sign:.1} us | 40 us |");
 }

@@ -66,9 +66,11 @@ how_tos! {
     record_calls
     register_with_a_carrier
     route_dids
+    screen_caller_ids_in_germany
     set_up_a_queue
     set_up_a_virtual_ip
     set_up_emergency_calls
+    sign_and_screen_calls_in_the_usa
     upgrade_a_cluster
 }
 

@@ -1,16 +1,18 @@
-//! Policy across several nodes: signed callers between two SBCs, and by a redirect server.
+//! Policy across several nodes: signed callers between two SBCs, by a redirect server, and with `secsipidx`.
 
 use std::path::Path;
+use std::process::Command;
 
 use sbc_kit::certificates::{Authority, for_names};
-use sbc_kit::message::is_final;
+use sbc_kit::command::{is_installed, outcome, stdout};
+use sbc_kit::message::{header, headers, is_final, response};
 use sbc_kit::phone::Phone;
 use sbc_tests::bed::{Bed, V4};
-use sbc_tests::can_make_namespaces;
 use sbc_tests::net::{socket_in, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
 use sbc_tests::three::LONG;
+use sbc_tests::{can_make_namespaces, skip};
 
 /// Serves the files of its folder by HTTPS.
 const WEB_SERVER: &str = "import http.server as h, ssl; \
@@ -155,5 +157,111 @@ fn a_signed_call_is_verified_by_another_sbc_and_an_unsigned_one_refused() {
     assert_eq!(second.metric("sbc_stir_verifications", "missing"), 1);
     second.stop();
     verify_redirection(&inside, dir);
+    bed.finish();
+}
+
+/// Signs for a customer, and verifies the calls of an upstream carrier. Both go to a trunk that wants
+/// signatures.
+const TRANSIT: &str = r#"
+[admin]
+socket = "@DIR@/sbc.sock"
+[[interface]]
+name = "one"
+listen = "udp://10.2.0.10:5080"
+media = { ports = "40000-40999" }
+[[trunk]]
+name = "customer"
+interface = "one"
+sources = "10.2.0.10"
+attestation = "auto"
+callers = "+120255501*"
+[[trunk]]
+name = "upstream"
+interface = "one"
+sources = "10.2.0.11:5091"
+[[trunk]]
+name = "carrier"
+interface = "one"
+peers = "10.2.0.11:5092"
+sources = "10.2.0.11:5092"
+signed = true
+[[route]]
+target = "carrier"
+[stir]
+key = "@DIR@/../sbc/sp.key"
+certificate = "https://10.2.0.11/sp.pem"
+verify = "upstream"
+authorities = "@DIR@/../sbc/root.pem"
+ca = "@DIR@/../sbc/root.pem"
+hosts = "10.2.0.11"
+invalid = "refuse"
+"#;
+
+/// Sends an INVITE from +12025550100 to the node of [`TRANSIT`].
+fn dial(phone: &Phone, address: &str, called: &str, lines: &str) {
+    let invite = format!(
+        "INVITE sip:{called}@10.2.0.10:5080 SIP/2.0\r\nVia: SIP/2.0/UDP {address};branch=z9hG4bK{called}\r\n\
+         Max-Forwards: 70\r\nFrom: <sip:+12025550100@{address}>;tag=1\r\nTo: <sip:{called}@10.2.0.10>\r\n\
+         Call-ID: {called}\r\nCSeq: 1 INVITE\r\nContact: <sip:{address}>\r\n{lines}Content-Length: 0\r\n\r\n"
+    );
+    phone.send("10.2.0.10:5080", &invite);
+}
+
+#[test]
+fn secsipidx_verifies_what_we_sign_and_pass_on_and_we_verify_what_it_signs() {
+    if !is_installed("secsipidx") {
+        return skip("secsipidx", "no secsipidx here");
+    }
+    if !can_make_namespaces("secsipidx") {
+        return;
+    }
+    let bed = Bed::prepared(V4, "udp", |dir, config| {
+        certificates(dir);
+        config
+    });
+    let (dir, inside) = (bed.dir.path(), bed.net.ns("in"));
+    let files = dir.join("sbc");
+    let args = ["-c".to_owned(), WEB_SERVER.to_owned()];
+    let _web = Proc::start(&inside, &files, "web", Path::new("python3"), &args);
+    wait_listening(&inside, 443);
+    let node = Node::start(&inside, dir, "transit", TRANSIT);
+    let secsipidx = |arguments: &str| {
+        let mut command = Command::new("secsipidx");
+        command.current_dir(&files).args(arguments.split(' '));
+        command
+    };
+    let is_valid = |identity: &str| {
+        let check = format!("-check -expire 60 -fpubkey sp.pem -identity {identity}");
+        outcome(&mut secsipidx(&check)).0 == 0
+    };
+    let addresses = ["10.2.0.10:5090", "10.2.0.11:5091", "10.2.0.11:5092"];
+    let [customer, upstream, carrier] = addresses.map(|at| Phone::new(socket_in(&inside, at)));
+    let received = |called: &str| {
+        let invite = carrier.expect(&format!("INVITE sip:{called}@"), LONG).0;
+        carrier.send("10.2.0.10:5080", &response(&invite, "486 Busy Here", "b").end());
+        assert_eq!(headers(&invite, "Identity").count(), 1, "{invite}");
+        invite
+    };
+
+    dial(&customer, addresses[0], "+13035550101", "");
+    let invite = received("+13035550101");
+    let ours = header(&invite, "Identity");
+    assert!(is_valid(ours), "{ours}");
+    // The payload begins with `{"attest":"A"`. With a B in its place, the signature is wrong.
+    let forged = ours.replace(".eyJhdHRlc3QiOiJBI", ".eyJhdHRlc3QiOiJCI");
+    assert!(forged != ours && !is_valid(&forged), "{forged}");
+
+    let sign = "-sign-full -attest A -orig-tn 12025550100 -dest-tn 13035550102 -fprvkey sp.key \
+                -x5u https://10.2.0.11/sp.pem";
+    let theirs = stdout(&mut secsipidx(sign)).trim().to_owned();
+    let line = format!("Identity: {theirs}\r\n");
+    dial(&upstream, addresses[1], "+13035550102", &line);
+    let invite = received("+13035550102");
+    assert!(header(&invite, "From").contains("verstat=TN-Validation-Passed"), "{invite}");
+    assert_eq!(header(&invite, "Identity"), theirs);
+    assert!(is_valid(header(&invite, "Identity")));
+    dial(&upstream, addresses[1], "+13035550103", &line);
+    upstream.expect("SIP/2.0 438", LONG);
+    node.stop();
     bed.finish();
 }

@@ -90,6 +90,8 @@ kinds! {
     ///
     /// - `lookup NAME:` …, `application NAME:` …, `user directory:` …: the service, or the database
     ///   or RADIUS server of the users, does not answer or returns errors
+    /// - `signing service TRUNK:` …: the [service](stir-shaken.md#signing-services) has not signed
+    ///   the last three calls
     /// - `bot TRUNK:` …: the last attempt to connect to the [bot](bots.md) has failed
     /// - `message centre NAME:` …: the node cannot bind to the [SMSC](sms.md#in-a-cluster) of this
     ///   trunk; messages wait
@@ -108,6 +110,11 @@ kinds! {
     /// - `rates:` …: a new rate deck cannot be loaded, or a node's copy of a
     ///   [version's deck](versions.md#rate-decks) has changed; the previous deck stays active
     Rates = "rates", "SbcAlarm";
+    /// A list of a screening rule that could not be loaded.
+    ///
+    /// - `screening list FILE:` …: the [list](screening.md#lists) is missing or has wrong rows; the
+    ///   previous list stays active
+    Screening = "screening", "SbcAlarm";
     /// A registration with a trunk.
     ///
     /// - `trunk NAME: AOR not registered`: no registrar of the trunk accepts the registration

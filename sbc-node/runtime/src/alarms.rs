@@ -186,6 +186,7 @@ impl Evidence {
             | AlarmKind::Quorum
             | AlarmKind::Configuration
             | AlarmKind::Rates
+            | AlarmKind::Screening
             | AlarmKind::Certificate
             | AlarmKind::Renewal
             | AlarmKind::Revocation

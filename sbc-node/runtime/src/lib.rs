@@ -19,6 +19,7 @@ mod alarms;
 mod assembly;
 pub mod audit;
 pub mod bots;
+mod caller_identity;
 pub mod cdr_search;
 pub mod cdrs;
 pub mod certificates;

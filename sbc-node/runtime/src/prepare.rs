@@ -14,7 +14,7 @@ use sbc_edge::shard::listen::Opened;
 use sbc_edge::shard::shards::Shards;
 use sbc_files::time::unix_ms;
 use sbc_policy::script::{LuaSource, Shared};
-use sbc_policy::stir::{Key, SignerStats};
+use sbc_policy::stir::{KeyRing, SignerStats};
 
 use crate::assembly::Assembly;
 use crate::component::{Activation, Components};
@@ -184,7 +184,7 @@ impl Loader {
     /// The reason why one of them does not start.
     fn made(&self, running: &Running, new: &Config) -> Result<Made, String> {
         let key = new.signer.as_ref();
-        let key = key.map(|config| Key::read(config, Arc::clone(&self.signatures)));
+        let key = key.map(|config| KeyRing::read(config, Arc::clone(&self.signatures)));
         let key = key.transpose().map_err(|error| format!("{error:#}"))?;
         let signer = key.map(|key| Arc::new(key) as Arc<dyn Signer>);
         if new.script == running.config.script {

@@ -14,12 +14,13 @@ use sbc_edge::transport::connection_policy::ConnectionPolicies;
 use sbc_edge::transport::stun_server;
 use sbc_policy::script::{LuaSource, Shared, replicate};
 use sbc_policy::services::{self, PendingQuestion, Services};
-use sbc_policy::stir::{Key, SignerStats};
+use sbc_policy::stir::{KeyRing, SignerStats};
 use sbc_policy::users::lookup::{self, Lookup};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::adapters::RateDecks;
 use crate::assembly::Assembly;
+use crate::caller_identity::CallerIdentity;
 use crate::ports::Port;
 
 /// Lets the log's level follow the configuration.
@@ -36,7 +37,7 @@ pub fn script(node: &mut Assembly) -> anyhow::Result<()> {
         Arc::new(LuaSource::new(config, Arc::clone(&variables))) as Arc<dyn script::Source>
     });
     let signatures: Arc<SignerStats> = node.metrics.with(Arc::default());
-    let key = node.config.signer.as_ref().map(|key| Key::read(key, Arc::clone(&signatures)));
+    let key = node.config.signer.as_ref().map(|key| KeyRing::read(key, Arc::clone(&signatures)));
     let signer = key.transpose()?.map(|key| Arc::new(key) as Arc<dyn stir::Signer>);
     if let Some(member) = node.member.clone() {
         node.spawn("variables of the script", replicate(Arc::clone(&variables), member));
@@ -77,7 +78,7 @@ pub fn dns(node: &mut Assembly) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lookups and applications that are asked about new calls, and the rate decks.
+/// Lookups and applications that are asked about new calls, the rate decks, and the screening lists.
 pub fn for_calls(node: &mut Assembly) -> anyhow::Result<()> {
     let dns: Arc<Client> = node.get()?;
     let all = Services::new(&node.config.services, dns).context("services")?;
@@ -85,6 +86,8 @@ pub fn for_calls(node: &mut Assembly) -> anyhow::Result<()> {
     let questions = services::start(&all, node.shards.handles.clone());
     node.add_port(Arc::new(Questions(questions)));
     node.add(RateDecks);
+    let in_force = node.get()?;
+    node.add_with_metrics::<CallerIdentity>(CallerIdentity::new(in_force));
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 mod billing;
 mod charging_vector;
 mod early;
+mod identity;
 mod leg_history;
 mod lost;
 mod queue;
@@ -114,6 +115,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         left_tenant: call.billing.has_left_tenant.then_some(true),
         queue: call.billing.queue.as_deref().map(queue::to_wire),
         vector: call.billing.vector.as_deref().map(charging_vector::to_wire),
+        identity: call.billing.identity.as_deref().map(identity::to_wire),
         transfer_of: call.billing.transfer_of.map_or(0, |call| call.0),
         fields: call
             .billing
@@ -676,6 +678,7 @@ pub(crate) mod tests {
                     queue: transfer_of.map(|_| queue::example()),
                     sms: None,
                     vector: transfer_of.and(charging_vector::example()),
+                    identity: transfer_of.map(|_| identity::example()),
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),
                     nas,

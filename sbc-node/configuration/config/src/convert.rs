@@ -158,6 +158,7 @@ fn file_config(
         zone: guard::zone(cx, &file.guard),
         ..route::convert(cx, file)
     };
+    routing.screening = super::screen::convert(cx, file, &routing.trunks);
     super::proxy::resolve_relays(cx, file, &interfaces, &mut routing);
     let recording = super::recording::convert(cx, file, &node.name, &mut routing).into();
     route::check(cx, file, &routing);
@@ -201,7 +202,7 @@ fn file_config(
         decks: std::mem::take(&mut cx.decks),
         rules,
         script: services::script(cx, file),
-        signer: stir::key(cx, file),
+        signer: stir::keys(cx, file),
         services,
         bots: super::bot::convert(cx, file),
         speech: file.speech.as_ref().and_then(|it| super::speech::convert(cx, it)),

@@ -60,6 +60,7 @@ pub mod route_check;
 mod rule;
 mod schedule;
 pub mod schema;
+mod screen;
 mod secret;
 mod secure;
 mod services;
@@ -144,7 +145,7 @@ pub struct Config {
     pub rules: sbc_core::rules::Rules,
     pub script: Option<sbc_policy::script::ScriptConfig>,
     /// Signs statements about callers, if configured.
-    pub signer: Option<sbc_policy::stir::KeyConfig>,
+    pub signer: Option<sbc_policy::stir::KeyRingConfig>,
     /// The services for new calls.
     pub services: sbc_policy::services::ServicesConfig,
     pub bots: Vec<sbc_bot_types::BotSettings>,

@@ -57,6 +57,7 @@ pub(super) struct File {
     pub(super) lookup: Vec<Spanned<super::services::Lookup>>,
     pub(super) application: Vec<Spanned<super::services::Application>>,
     pub(super) stir: Option<Spanned<super::stir::Stir>>,
+    pub(super) screen: Vec<Spanned<super::screen::Screen>>,
     pub(super) prepaid: Option<Spanned<super::interconnect::Prepaid>>,
     pub(super) msrp: Option<Spanned<super::interconnect::Msrp>>,
     pub(super) admission: Admission,

@@ -285,9 +285,19 @@ pub(super) struct Trunk {
     /// Signs outbound INVITEs with STIR/SHAKEN (`[stir]`). Default: `false`.
     #[serde(default)]
     pub(super) signed: bool,
+    /// The trunk of a [signing service](stir-shaken.md#signing-services) that signs outbound INVITEs.
+    /// It implies `signed`. Default: none.
+    pub(super) signed_by: Option<Spanned<String>>,
     /// The STIR/SHAKEN attestation of calls from this trunk: `"A"`, the caller is a customer and
-    /// may use its number; `"B"`, it is a customer; `"C"`, neither is known. Default: `"C"`.
+    /// may use its number; `"B"`, it is a customer; `"C"`, neither is known; `"auto"`, A for an
+    /// [own number](screening.md#own-numbers) and otherwise B. Default: `"C"`.
     pub(super) attestation: Option<Spanned<String>>,
+    /// Further [own numbers](screening.md#own-numbers) and blocks of the trunk's callers, such as
+    /// `"+4930555*"`. Default: `[]`.
+    #[serde(default)]
+    pub(super) callers: Vec<Spanned<String>>,
+    /// The number that a screening rule with `then = "replace"` presents. Default: none.
+    pub(super) caller_id: Option<Spanned<String>>,
     /// Non-SDP body types to pass: `"application/isup"`, `"application/*"`, `"*"`. Both trunks must
     /// list the type ([headers.md](headers.md)). Default: `"*"` if `trusted`, else none.
     pub(super) bodies: Option<Vec<Spanned<Box<str>>>>,

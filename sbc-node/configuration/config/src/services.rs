@@ -38,7 +38,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Lookup {
     /// Name for the script, logs and metrics.
-    name: Spanned<String>,
+    pub(super) name: Spanned<String>,
     /// `"caller-name"`: sets the caller's display name (CNAM). `"portability"`: adds the routing
     /// number (LNP) as `;rn=…;npdi`, and rates the call by it; an answer that is not a number is
     /// ignored and raises an alarm. `"enum"`: replaces the called number with a URI, if a route

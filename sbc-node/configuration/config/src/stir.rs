@@ -1,7 +1,9 @@
 //! `[stir]`: signed callers.
 
+use std::ops::Range;
 use std::path::PathBuf;
 
+use hashbrown::HashSet;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -9,7 +11,7 @@ use super::convert::Context;
 use super::secret::UrlText;
 use super::{lookup, raw, services};
 use sbc_edge::transport::{revocation, tls};
-use sbc_policy::stir::{Key, KeyConfig, Policy, VerifierConfig};
+use sbc_policy::stir::{CustomerKeyConfig, Key, KeyConfig, KeyRingConfig, Policy, VerifierConfig};
 
 /// `[stir]`
 ///
@@ -22,6 +24,9 @@ pub(super) struct Stir {
     key: Option<Spanned<PathBuf>>,
     /// Public URL of the signing certificate.
     certificate: Option<Spanned<UrlText>>,
+    /// The keys of customers that sign with their own certificate.
+    #[serde(default)]
+    signer: Vec<Spanned<CustomerSigner>>,
     /// Trunks whose calls are verified. Default: `[]`.
     #[serde(default)]
     verify: Vec<Spanned<String>>,
@@ -50,32 +55,122 @@ pub(super) struct Stir {
     invalid: Policy,
 }
 
-/// The signer, if configured.
-pub(super) fn key(cx: &mut Context<'_>, file: &raw::File) -> Option<KeyConfig> {
+/// `[[stir.signer]]`
+///
+/// A key that signs the calls of some customers in place of `stir.key`. That of a call's tenant comes
+/// first, then that of its trunk, then that of its trunk template.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct CustomerSigner {
+    /// Source trunks or trunk templates. Default: `[]`.
+    #[serde(default)]
+    source: Vec<Spanned<String>>,
+    /// Tenants. Default: `[]`.
+    #[serde(default)]
+    tenant: Vec<Spanned<String>>,
+    /// PEM file with the customer's private key (EC, curve P-256).
+    key: Spanned<PathBuf>,
+    /// Public URL of its certificate.
+    certificate: Spanned<String>,
+}
+
+/// Whether the SBC verifies the calls of a trunk.
+pub(super) fn verifies(file: &raw::File, trunk: &str) -> bool {
+    let mut verified = file.stir.iter().flat_map(|stir| &stir.get_ref().verify);
+    verified.any(|name| name.get_ref() == trunk)
+}
+
+/// The keys, if there are any.
+pub(super) fn keys(cx: &mut Context<'_>, file: &raw::File) -> Option<KeyRingConfig> {
+    check_services(cx, file);
     let stir = file.stir.as_ref().map(Spanned::get_ref);
-    let found = stir.and_then(|stir| stir.key.as_ref().zip(stir.certificate.as_ref()));
-    let signed = file.trunk.iter().find(|trunk| trunk.get_ref().signed);
-    let Some((path, url)) = found else {
-        if let Some(trunk) = signed {
-            cx.problem(trunk.get_ref().name.span(), "signed needs key and certificate in [stir]");
-        }
-        let extras = file.route.iter().flat_map(|route| &route.get_ref().redirect_with);
-        for extra in extras
-            .filter(|extra| *extra.get_ref() != sbc_core::routing::RedirectExtra::RoutingNumber)
-        {
-            cx.problem(extra.span(), "a signature needs key and certificate in [stir]");
-        }
-        return None;
-    };
-    if let Err(problem) = sbc_http::check(url.get_ref().expose()) {
-        cx.problem(url.span(), problem);
+    let provider = stir.and_then(|stir| stir.key.as_ref().zip(stir.certificate.as_ref()));
+    let provider = provider.map(|(path, url)| key(cx, path, url.get_ref().expose(), url.span()));
+    let customers = customer_keys(cx, file, stir.map_or(&[], |stir| &stir.signer));
+    if provider.is_some() || !customers.is_empty() {
+        return Some(KeyRingConfig { provider, customers });
     }
-    let config =
-        KeyConfig { path: cx.path(path.get_ref()), url: url.get_ref().expose().to_owned() };
+    let mut trunks = file.trunk.iter().map(Spanned::get_ref);
+    if let Some(trunk) = trunks.find(|trunk| trunk.signed && trunk.signed_by.is_none()) {
+        cx.problem(trunk.name.span(), "signed needs key and certificate in [stir]");
+    }
+    let extras = file.route.iter().flat_map(|route| &route.get_ref().redirect_with);
+    for extra in
+        extras.filter(|extra| *extra.get_ref() != sbc_core::routing::RedirectExtra::RoutingNumber)
+    {
+        cx.problem(extra.span(), "a signature needs key and certificate in [stir]");
+    }
+    None
+}
+
+fn key(
+    cx: &mut Context<'_>,
+    path: &Spanned<PathBuf>,
+    url: &str,
+    url_span: Range<usize>,
+) -> KeyConfig {
+    if let Err(problem) = sbc_http::check(url) {
+        cx.problem(url_span, problem);
+    }
+    let config = KeyConfig { path: cx.path(path.get_ref()), url: url.to_owned() };
     if let Err(error) = Key::read(&config, Default::default()) {
         cx.problem(path.span(), format!("{error:#}"));
     }
-    Some(config)
+    config
+}
+
+fn customer_keys(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    signers: &[Spanned<CustomerSigner>],
+) -> Vec<CustomerKeyConfig> {
+    let mut taken = HashSet::new();
+    let mut keys = Vec::new();
+    for signer in signers {
+        let CustomerSigner { source, tenant, key: path, certificate } = signer.get_ref();
+        if source.is_empty() && tenant.is_empty() {
+            cx.problem(path.span(), "a signer needs source or tenant");
+        }
+        check_sources(cx, file, source);
+        let sources: Vec<Box<str>> =
+            source.iter().map(|name| name.get_ref().as_str().into()).collect();
+        let tenants: Vec<Box<str>> =
+            tenant.iter().map(|name| name.get_ref().to_ascii_lowercase().into()).collect();
+        for (kind, names, places) in [("source", &sources, source), ("tenant", &tenants, tenant)] {
+            for (name, place) in names.iter().zip(places) {
+                if !taken.insert((kind, name.clone())) {
+                    cx.problem(place.span(), format!("{kind} \"{name}\" has a signer already"));
+                }
+            }
+        }
+        let key = key(cx, path, certificate.get_ref(), certificate.span());
+        keys.push(CustomerKeyConfig { sources, tenants, key });
+    }
+    keys
+}
+
+/// Reports the names that are neither a trunk nor a class.
+pub(super) fn check_sources(cx: &mut Context<'_>, file: &raw::File, names: &[Spanned<String>]) {
+    for name in names {
+        let mut known = file.trunk.iter().chain(&file.class);
+        if !known.any(|trunk| trunk.get_ref().name.get_ref() == name.get_ref()) {
+            cx.dependent(name.span(), format!("there is no trunk \"{name}\""));
+        }
+    }
+}
+
+/// Checks the trunks that `signed-by` names.
+fn check_services(cx: &mut Context<'_>, file: &raw::File) {
+    let trunks = || file.trunk.iter().map(Spanned::get_ref);
+    for name in trunks().filter_map(|trunk| trunk.signed_by.as_ref()) {
+        match trunks().find(|service| service.name.get_ref() == name.get_ref()) {
+            None => cx.dependent(name.span(), format!("there is no trunk \"{name}\"")),
+            Some(service) if service.peers.is_empty() => {
+                cx.dependent(name.span(), format!("the signing service \"{name}\" has no peers"));
+            }
+            Some(_) => {}
+        }
+    }
 }
 
 /// The verifier, if configured.

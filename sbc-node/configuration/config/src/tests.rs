@@ -21,6 +21,7 @@ mod queues;
 mod recording;
 mod redirect;
 mod rules;
+mod screening;
 mod secrets;
 mod size;
 mod tls;

@@ -13,7 +13,7 @@ use sbc_core::routing::{
     ProbePolicy, RegisterConfig, SessionTimerMode, SessionTimerPolicy, Transfers, Translation,
     TrunkConfig, VectorPolicy,
 };
-use sbc_core::stir::Attestation;
+use sbc_core::stir::{Attestation, AttestationPolicy};
 use toml::Spanned;
 
 use super::convert::Context;
@@ -181,7 +181,10 @@ fn one(
             is_for_one_nat: raw.direct_media_behind_nat,
         },
         headers: headers(cx, &raw.headers),
-        signed: raw.signed,
+        signed: raw.signed || raw.signed_by.is_some(),
+        signed_by: raw.signed_by.as_ref().map(|name| name.get_ref().as_str().into()),
+        callers: super::screen::own_numbers(cx, &raw.callers),
+        caller_id: raw.caller_id.as_ref().and_then(|number| super::screen::caller_id(cx, number)),
         attestation: attestation(cx, raw.attestation.as_ref()),
         bodies: bodies(cx, raw.bodies.as_deref()),
         redirects: raw.redirects,
@@ -232,14 +235,17 @@ fn foreign_callers(cx: &mut Context<'_>, raw: &raw::Trunk, users: bool) -> bool 
     raw.foreign_callers
 }
 
-fn attestation(cx: &mut Context<'_>, raw: Option<&Spanned<String>>) -> Attestation {
-    let Some(letter) = raw else { return Attestation::Gateway };
-    let known = Attestation::of_letter(letter.get_ref());
-    if known.is_none() {
-        let message = format!("\"{}\" is neither \"A\" nor \"B\" nor \"C\"", letter.get_ref());
-        cx.problem(letter.span(), message);
+fn attestation(cx: &mut Context<'_>, raw: Option<&Spanned<String>>) -> AttestationPolicy {
+    let Some(word) = raw else { return AttestationPolicy::GATEWAY };
+    if word.get_ref() == "auto" {
+        return AttestationPolicy::ByOwnership;
     }
-    known.unwrap_or(Attestation::Gateway)
+    let known = Attestation::of_letter(word.get_ref());
+    if known.is_none() {
+        let message = format!("\"{word}\" is neither \"A\" nor \"B\" nor \"C\" nor \"auto\"");
+        cx.problem(word.span(), message);
+    }
+    known.map_or(AttestationPolicy::GATEWAY, AttestationPolicy::Fixed)
 }
 
 /// Microsoft Teams refuses a Contact with an address.

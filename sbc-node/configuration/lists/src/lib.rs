@@ -1,6 +1,9 @@
-//! Lists that operators keep and that both the node and `sbcctl` read: users, bans and fingerprints of scanners.
+//! Lists that operators keep and that both the node and `sbcctl` read: users, numbers, bans and fingerprints
+//! of scanners.
 
 pub mod bans;
+pub mod callers;
+pub mod number;
 #[cfg(test)]
 mod properties;
 pub mod scanners;

@@ -25,7 +25,8 @@ pub(super) struct Period {
 
 #[derive(clap::Args)]
 pub(super) struct Search {
-    /// The number of either party or its last digits, or the caller's name or a word of it.
+    /// The number of either party or its last digits, the caller's name or a word of it, or the
+    /// origid of a STIR/SHAKEN signature.
     number: Option<String>,
     /// The caller's number or its last digits, or the caller's name or a word of it.
     #[arg(long)]

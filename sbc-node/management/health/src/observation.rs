@@ -114,7 +114,8 @@ fn admission(cdr: &Cdr) -> Fate {
             | RejectCause::RateLimit
             | RejectCause::Fraud
             | RejectCause::Script
-            | RejectCause::Identity => Fate::Irrelevant,
+            | RejectCause::Identity
+            | RejectCause::Screening => Fate::Irrelevant,
         };
     }
     let is_own_fault = matches!(

@@ -15,14 +15,14 @@ use sbc_core::guard::Guard;
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
 use sbc_core::registrar::DirectoryReply;
-use sbc_core::routing::{Peer, Trunk};
+use sbc_core::routing::{LookupAnswer, Peer, Trunk};
 use sbc_core::script::Source;
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, HeaderName, Limits, Message, Method};
 use sbc_files::names::user_part;
 use sbc_policy::script::{LuaSource, Shared};
 use sbc_policy::services::{Use, control};
-use sbc_policy::stir::Key;
+use sbc_policy::stir::KeyRing;
 use serde_json::Value;
 
 use crate::Call;
@@ -95,9 +95,12 @@ impl<'c> Stage<'c> {
             .script
             .clone()
             .map(|script| Arc::new(LuaSource::new(script, Arc::clone(&shared))) as Arc<dyn Source>);
-        let key = config.signer.as_ref().and_then(|key| Key::read(key, Arc::default()).ok());
+        let key = config.signer.as_ref().and_then(|key| KeyRing::read(key, Arc::default()).ok());
         let signer = key.map(|key| Arc::new(key) as Arc<dyn sbc_core::stir::Signer>);
-        let core = core_config(config, None, &Keys::drawn(), Made { script, signer });
+        // The peers of a rehearsal answer every INVITE as a call, so none can play a signing service.
+        let mut played = config.clone();
+        played.routing.trunks.iter_mut().for_each(|trunk| trunk.signed_by = None);
+        let core = core_config(&played, None, &Keys::drawn(), Made { script, signer });
         let mut core = core.map_err(|errors| errors.join("; "))?;
         core.guard = Some(Arc::new(Guard::new(config.guard.clone(), now)));
         if let Some(registrar) = &mut core.registrar
@@ -439,6 +442,13 @@ impl<'c> Stage<'c> {
                         Use::Uri => &mut findings.uri,
                     };
                     *place = found.or(place.take());
+                }
+                for wanted in &subject.lookups {
+                    findings.answers.extend(wanted.arguments.first().map(|number| LookupAnswer {
+                        lookup: wanted.name.clone(),
+                        number: number.clone(),
+                        is_found: look_up(&wanted.name).is_some(),
+                    }));
                 }
                 Reply::Screened(findings)
             }

@@ -14,11 +14,12 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
-    AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, CdrText, Gap, RecordingFailure,
-    RecordingPart,
+    AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrIdentity, CdrLeg, CdrText, Gap,
+    RecordingFailure, RecordingPart,
 };
 use sbc_core::grounds::{LimitReached, Unusable};
 use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};
+use sbc_core::passport::Signature;
 use sbc_core::queues::{QueueOutcome, QueueVisit};
 use sbc_core::script::Vars;
 use sbc_core::text::Dotted;

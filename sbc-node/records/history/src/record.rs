@@ -171,6 +171,8 @@ impl<'a> Record<'a> {
             terms.insert(term::queue(&queue.name));
             terms.extend(queue.turned_away.iter().map(|earlier| term::queue(&earlier.name)));
         }
+        let signatures = cdr.identity.iter().flat_map(|it| it.received.iter().chain(&it.sent));
+        terms.extend(signatures.filter_map(|it| it.origid.as_deref()).map(term::origid));
         let peers = cdr.ends().filter_map(|(_, peer)| peer);
         terms.extend(peers.map(|peer| term::address(peer.ip())));
         terms

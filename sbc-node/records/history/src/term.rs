@@ -173,6 +173,18 @@ pub(crate) fn address(ip: IpAddr) -> String {
     whole('p', &ip.to_canonical().to_string())
 }
 
+/// The term of the `origid` of a signature. A UUID has no case (RFC 9562 §4).
+pub(crate) fn origid(origid: &str) -> String {
+    whole('o', &origid.to_lowercase())
+}
+
+/// The term for a text that may be an `origid`. A search for a telephone number needs none.
+pub(crate) fn origid_search(typed: &str) -> Option<String> {
+    const NUMBER_DIGITS_MAX: usize = 17;
+    let is_number = digits(typed).is_some_and(|digits| digits.len() <= NUMBER_DIGITS_MAX);
+    (!is_number).then(|| origid(typed))
+}
+
 /// The term of a call's id or of a Call-ID. It is a short hash, so a match must be checked against
 /// the record.
 pub(crate) fn id(id: &str) -> String {

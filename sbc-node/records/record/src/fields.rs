@@ -157,6 +157,33 @@ macro_rules! cdr_fields {
                 /// The trunks of the route that were not tried because they were disabled, full or down; 16 at
                 /// most. Absent if there were none, with the refusal `no-trunk`, and after a takeover.
                 [routing] skipped_trunks: Vec<UnusableTrunk> = IfAny(filled(&cdr.billing.skipped_trunks)),
+                /// The caller's [signatures](stir-shaken.md) and [screening](screening.md). Absent for a call
+                /// without either.
+                [routing] identity: Option<Identity> = IfAny(cdr.billing.identity.as_ref()),
+            }
+
+            /// The caller's identity
+            Identity(identity in CdrIdentity) {
+                /// The result of the verification; `null` if the trunk is not verified.
+                verstat: Option<String> = identity.verstat,
+                /// The signature that came with the call, valid or not.
+                received: Option<Signature> = identity.received,
+                /// The last signature that the SBC sent or passed on.
+                sent: Option<Signature> = identity.sent,
+                /// The screening rule that decided.
+                rule: Option<String> = identity.rule,
+                /// The action of that rule.
+                action: Option<String> = identity.action,
+            }
+
+            /// A signature
+            Signature(signature in Signature) {
+                /// `A`, `B` or `C`.
+                attestation: Option<String> = signature.attestation.map(String::from),
+                /// The signer's identifier for tracebacks.
+                origid: Option<String> = signature.origid,
+                /// The URL of the signer's certificate.
+                certificate: String = signature.certificate,
             }
 
             /// An SMS

@@ -133,6 +133,8 @@ words! {
         Script = "script" => "the script or an application refuses it",
         /// STIR/SHAKEN verification failed (RFC 8224).
         Identity = "identity" => "the caller does not prove that it may use its number",
+        /// A [screening rule](screening.md) refused or blocked the call.
+        Screening = "screening" => "a screening rule stops the caller's number",
     }
 
     /// The reason why a trunk of a route cannot take a call.

@@ -11,7 +11,7 @@ use sbc_cluster::{Handle, REMOVED};
 use sbc_config as config;
 use sbc_config::{Config, Problem};
 use sbc_files::time::unix_ms;
-use sbc_policy::stir::Key;
+use sbc_policy::stir::KeyRing;
 use sbc_store::rows;
 use sbc_versions::Bundle;
 
@@ -173,7 +173,7 @@ fn machine_alone(file: &NodeFile<'_>, problems: Vec<Problem>) -> Result<Loaded, 
 /// Tries the parts of a shared document whose failure would end the start.
 fn startable(config: Config) -> Result<Config, Vec<Problem>> {
     if let Some(signer) = &config.signer {
-        Key::read(signer, Arc::default()).map_err(refused)?;
+        KeyRing::read(signer, Arc::default()).map_err(refused)?;
     }
     recordings::open_storage(&config).map_err(refused)?;
     Ok(config)

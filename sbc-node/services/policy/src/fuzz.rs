@@ -1,5 +1,6 @@
 //! Entry points for fuzzing the parsers of this crate. The product does not use them.
 
+use sbc_core::passport;
 use sbc_files::tables::Text;
 
 use crate::decks::file;
@@ -8,11 +9,10 @@ use crate::services::control::decision;
 pub use crate::services::ldap::fuzz_ldap;
 #[cfg(feature = "full")]
 pub use crate::services::memcached::fuzz_memcached;
-use crate::stir::passport;
 pub use crate::users::radius::packet::fuzz::fuzz_radius;
 
 /// Data of other systems about calls: signatures of callers, decisions of applications, prices of
-/// carriers.
+/// carriers, lists of callers.
 pub fn fuzz_policy(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Some(passport) = passport::read(&text) {
@@ -25,5 +25,9 @@ pub fn fuzz_policy(data: &[u8]) {
         && let Ok(table) = file::parse(&text)
     {
         assert!(!table.is_empty());
+    }
+    if let Ok(text) = Text::of(data.to_vec()) {
+        let (numbers, _faults) = sbc_lists::callers::parse(&text);
+        assert!(numbers.len() <= text.text.len());
     }
 }

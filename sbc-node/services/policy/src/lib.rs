@@ -3,7 +3,9 @@
 
 pub mod decks;
 mod failures;
+mod file_watch;
 pub mod fuzz;
+pub mod screening_lists;
 pub mod script;
 pub mod services;
 pub mod stir;

@@ -13,7 +13,7 @@ use crate::charging_vector::ChargingVector;
 use crate::lines::{LineQuestion, LineReply};
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
-use crate::routing::RedirectWith;
+use crate::routing::{LookupAnswer, RedirectWith};
 use crate::rules::{Draft, Name, Part};
 use crate::sip::Message;
 use crate::user_id::UserId;
@@ -39,10 +39,12 @@ pub struct Subject {
     pub asserted: Option<Box<str>>,
     /// Values of the Identity headers (RFC 8224).
     pub identities: Vec<Box<str>>,
+    /// The look-ups that screening rules need, each with one number as its argument.
+    pub lookups: Vec<LookUp>,
 }
 
 impl Subject {
-    /// Copies the parties from an INVITE. `user` and `identities` stay empty.
+    /// Copies the parties from an INVITE. `user`, `identities` and `lookups` stay empty.
     pub(crate) fn of(id: CallId, trunk: Arc<str>, source: IpAddr, invite: &Message) -> Subject {
         let draft = Draft::of(invite);
         let part = |name: Name, part| Box::from(&*name.part(part, &draft));
@@ -60,6 +62,7 @@ impl Subject {
             called_first: part(Name::To, Part::User),
             asserted: Some(asserted).filter(|user| !user.is_empty()),
             identities: Vec::new(),
+            lookups: Vec::new(),
         }
     }
 }
@@ -191,6 +194,8 @@ pub struct Findings {
     pub uri: Option<Box<str>>,
     /// Whether the caller may use its number.
     pub identity: Option<Verified>,
+    /// The answers to [`Subject::lookups`].
+    pub answers: Vec<LookupAnswer>,
 }
 
 /// The result of verifying the Identity headers of a call (RFC 8224).

@@ -32,7 +32,7 @@ pub mod transaction;
 pub use sbc_line_types as lines;
 pub use sbc_queue_types as queues;
 pub use sbc_routing::{
-    affinity, elsewhere, fleet, grounds, guard, names, net, registrar, routing, rules, servers,
-    stir, timer, user_id, zone,
+    affinity, elsewhere, fleet, grounds, guard, names, net, passport, registrar, routing, rules,
+    servers, stir, timer, user_id, zone,
 };
 pub use sbc_sip::{digest, redact, sdp, sip, text};

@@ -10,6 +10,7 @@ pub mod grounds;
 pub mod guard;
 pub mod names;
 pub mod net;
+pub mod passport;
 pub mod registrar;
 pub mod routing;
 pub mod rules;

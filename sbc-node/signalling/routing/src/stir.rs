@@ -4,6 +4,15 @@
 //! before the core routes their calls (`consult.rs`).
 
 use std::fmt;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+
+/// The lengths of a number in E.164, with its country code.
+const GLOBAL_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
 
 /// The attestation level (RFC 8588 §4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,19 +41,53 @@ impl Attestation {
     }
 }
 
+/// The way in which the calls of a trunk get their attestation level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttestationPolicy {
+    Fixed(Attestation),
+    /// A for a number that the caller owns, and B for any other.
+    ByOwnership,
+}
+
+impl AttestationPolicy {
+    /// The policy of a trunk whose callers are not our customers.
+    pub const GATEWAY: AttestationPolicy = AttestationPolicy::Fixed(Attestation::Gateway);
+
+    pub fn level(self, owns_number: impl FnOnce() -> bool) -> Attestation {
+        match self {
+            AttestationPolicy::Fixed(level) => level,
+            AttestationPolicy::ByOwnership if owns_number() => Attestation::Full,
+            AttestationPolicy::ByOwnership => Attestation::Partial,
+        }
+    }
+}
+
+/// The party for which a call is signed. It selects the key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Customer<'a> {
+    pub trunk: &'a str,
+    pub class: Option<&'a str>,
+    pub tenant: Option<&'a str>,
+}
+
 /// The claims of a PASSporT. Numbers are canonical ([`canonical`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement<'a> {
     /// `shaken` (RFC 8588): this caller calls this number.
-    Caller { attestation: Attestation, caller: &'a str, called: &'a str },
+    Caller { attestation: Attestation, caller: &'a str, called: &'a str, origid: &'a str },
     /// `div` (RFC 8946): the call for one number was diverted to another.
     Diverted { caller: &'a str, from: &'a str, called: &'a str },
 }
 
 /// Writes and reads the values of Identity headers.
 pub trait Signer: Send + Sync + fmt::Debug {
-    /// `None` if signing fails, which is logged and counted.
-    fn sign(&self, unix_s: u64, statement: &Statement<'_>) -> Option<String>;
+    /// `None` if there is no key for the customer, or if signing fails. Both are counted.
+    fn sign(
+        &self,
+        customer: Customer<'_>,
+        unix_s: u64,
+        statement: &Statement<'_>,
+    ) -> Option<String>;
 
     /// The call as the received PASSporTs describe it together, without verifying them; `None` if
     /// none of them is about the caller.
@@ -57,6 +100,59 @@ pub struct Traced {
     pub caller: String,
     /// The number that the call was for after the last diversion.
     pub called: String,
+}
+
+/// The `origid` of a call, in the form of a UUID (RFC 8588 §5). All targets of the call get the same
+/// one, also from a node that has taken it over, so the one in its CDR serves every traceback.
+pub fn origid(call: u64, started_ms: u64) -> String {
+    let digest = Sha256::new().chain_update(call.to_be_bytes());
+    let digest = HEXLOWER.encode(&digest.chain_update(started_ms.to_be_bytes()).finalize());
+    let mut digits = digest.chars();
+    // RFC 9562 §5.4: the version and the variant have fixed places.
+    let form = "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".chars();
+    form.map(|place| if place == 'x' { digits.next().unwrap_or('0') } else { place }).collect()
+}
+
+/// The results of the requests to one signing service. All shards share them.
+#[derive(Debug, Default)]
+pub struct SigningCounts {
+    pub signed: AtomicU64,
+    pub declined: AtomicU64,
+    pub failed: AtomicU64,
+    /// The number of failures since the last usable answer, and the cause of the latest.
+    failures: Mutex<Option<(u64, String)>>,
+}
+
+impl SigningCounts {
+    pub fn note_signed(&self) {
+        self.signed.fetch_add(1, Relaxed);
+        *self.failures.lock() = None;
+    }
+
+    pub fn note_declined(&self) {
+        self.declined.fetch_add(1, Relaxed);
+        *self.failures.lock() = None;
+    }
+
+    pub fn note_failure(&self, cause: String) {
+        self.failed.fetch_add(1, Relaxed);
+        let mut failures = self.failures.lock();
+        let before = failures.as_ref().map_or(0, |(count, _)| *count);
+        *failures = Some((before + 1, cause));
+    }
+
+    /// The number of failures in a row, and the cause of the latest; `None` if the service works.
+    pub fn failures(&self) -> Option<(u64, String)> {
+        self.failures.lock().clone()
+    }
+}
+
+/// Whether a canonical number can be one of E.164. A short code or a national number cannot, so
+/// nobody can attest a caller's right to it.
+pub fn may_be_global(number: &str) -> bool {
+    GLOBAL_DIGITS.contains(&number.len())
+        && !number.starts_with('0')
+        && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// A telephone number without `+` and separators (RFC 8224 §8.3); `None` for a name.
@@ -111,6 +207,14 @@ fn is_form_of(seen: &str, is_global: bool, number: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rfc8588_5_the_origid_is_a_uuid_that_only_one_call_has() {
+        let groups: Vec<usize> = origid(1, 2).split('-').map(str::len).collect();
+        assert_eq!(groups, [8, 4, 4, 4, 12]);
+        assert_eq!(origid(1, 2), origid(1, 2));
+        assert!(origid(1, 2) != origid(2, 2) && origid(1, 2) != origid(1, 3));
+    }
 
     #[test]
     fn rfc8224_8_3_numbers_are_compared_without_decoration() {

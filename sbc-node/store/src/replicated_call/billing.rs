@@ -6,7 +6,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::Billing;
 use sbc_proto::record::v1 as wire;
 
-use super::{address_in, charging_vector, queue, transport_in};
+use super::{address_in, charging_vector, identity, queue, transport_in};
 
 /// The billing data without the address for RADIUS, which may be malformed.
 pub(super) fn take_from(call: &mut wire::Call) -> Billing {
@@ -34,5 +34,6 @@ pub(super) fn take_from(call: &mut wire::Call) -> Billing {
         queue: call.queue.take().map(queue::from_wire),
         sms: None,
         vector: call.vector.take().map(charging_vector::from_wire),
+        identity: call.identity.take().map(identity::from_wire),
     }
 }

@@ -46,25 +46,30 @@ const CAUSES: [(&str, &str); 6] = [
     (NO_USERS, "user tenant for-users foreign-callers"),
     (NO_SERVICES, "control"),
     (NO_REQUESTS, "credentials register pass-challenges"),
-    (NO_CHANGES, "headers bodies signed attestation from-domain from-user trusted"),
+    (
+        NO_CHANGES,
+        "headers bodies signed signed-by attestation callers caller-id from-domain from-user trusted",
+    ),
 ];
 
 /// The sections that only a B2BUA uses, by cause.
 const SECTIONS: [(&str, &str); 5] = [
     (NO_SERVICES, "lookup application"),
-    (NO_CHANGES, "stir"),
+    (NO_CHANGES, "stir screen"),
     (NO_USERS, "registrar user presence ring-group pickup-group queue park"),
     (NO_MEDIA, "recording sound msrp"),
     (NO_DIALOGS, "prepaid"),
 ];
 
 /// The keys by which a section names trunks, each with the cause for which a proxy's trunk cannot be there.
-const NAMING: [(&str, &str); 5] = [
+const NAMING: [(&str, &str); 7] = [
     ("registrar.trunk", NO_USERS),
     ("registrar.upstream.trunk", NO_USERS),
     ("recording.recorder.trunks", NO_MEDIA),
     ("lookup.trunk", NO_SERVICES),
     ("stir.verify", NO_SERVICES),
+    ("screen.source", NO_CHANGES),
+    ("trunk.signed-by", NO_SERVICES),
 ];
 
 /// Keys without a list of trunks, each with the cause for which they pass the proxy by.
@@ -207,6 +212,9 @@ fn for_all_calls(
         if matches!(limit.get_ref().by, raw::CallsBy::User | raw::CallsBy::Domain) {
             found.push((limit.span(), "a limit by user or domain", NO_USERS));
         }
+    }
+    for rule in file.screen.iter().filter(|rule| rule.get_ref().source.is_empty()) {
+        found.push((rule.span(), "a screening rule without source", NO_CHANGES));
     }
     for (section, key, what, cause) in [
         ("rule", "direction", "a rule without trunk", NO_CHANGES),

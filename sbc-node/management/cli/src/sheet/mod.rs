@@ -1,11 +1,10 @@
 //! The reader of the tables that `numbers`, `callers` and `users import` take.
 //!
 //! Each cell is used, named in a remark, or refused with its line. This file has the rules for rows
-//! and columns, `number.rs` those for one number, and `notes.rs` those that compare the numbers of
+//! and columns, `sbc_lists::number` those for one number, and `notes.rs` those that compare the numbers of
 //! a table. A message from here shows no cell of an entry but its key, because a cell may be a password.
 
 mod notes;
-mod number;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -15,8 +14,8 @@ use std::path::Path;
 use sbc_files::tables::{self, Faults, Form, Row, Table, Text};
 
 pub(crate) use self::notes::Notes;
-pub(crate) use self::number::{is_entry, needs_mark};
 use crate::Failure;
+pub(crate) use sbc_lists::number::{is_entry, needs_mark};
 
 /// The content of a file, or of standard input for `-`.
 pub(crate) fn bytes(file: &Path) -> Result<Vec<u8>, String> {

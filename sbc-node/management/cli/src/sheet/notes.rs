@@ -6,7 +6,7 @@ use std::str::FromStr;
 use sbc_files::tables::Faults;
 use sbc_routing::routing::NumberError;
 
-use super::number::{self, Written};
+use sbc_lists::number::{self, Written};
 
 /// Maximum number of different remarks about rows.
 const REMARKS_MAX: usize = 20;

@@ -94,6 +94,19 @@ pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
     facts.add("Id", code(&record.call));
     facts.add("Call-ID in", code(&record.a.call_id));
     facts.add("Call-ID out", code(shown(record.b.as_ref().map(|leg| &leg.call_id))));
+    if let Some(identity) = &record.identity {
+        for (label, signature) in
+            [("origid in", &identity.received), ("origid out", &identity.sent)]
+        {
+            let Some(signature) = signature else { continue };
+            let level =
+                format!("attestation {}", signature.attestation.as_deref().unwrap_or("unknown"));
+            facts.add(
+                label,
+                code(shown(signature.origid.as_ref())).detail(printable::line(&level).to_string()),
+            );
+        }
+    }
     facts
 }
 

@@ -19,7 +19,7 @@ use sbc_core::routing::{
     CallLimits, GroupConfig, Routing, RoutingConfig, Source, Strategy, Table, TrunkConfig,
 };
 use sbc_core::script::Source as _;
-use sbc_core::stir::{Signer, Statement, Traced};
+use sbc_core::stir::{Customer, Signer, Statement, Traced};
 use sbc_core::user_id::UserId;
 use sbc_policy::script::{LuaSource, ScriptConfig, Shared};
 
@@ -68,7 +68,8 @@ impl Sandbox {
         core.presence = None;
         core.transactions.max_clients = TABLE_SIZE;
         core.transactions.max_servers = TABLE_SIZE;
-        if config.signer.is_some() {
+        if config.signer.is_some() || config.routing.trunks.iter().any(|it| it.signed_by.is_some())
+        {
             core.signer = Some(Arc::new(Unsigned));
         }
         let state = || {
@@ -106,7 +107,7 @@ pub(super) fn sentences(errors: &[impl ToString]) -> String {
 struct Unsigned;
 
 impl Signer for Unsigned {
-    fn sign(&self, _: u64, _: &Statement<'_>) -> Option<String> {
+    fn sign(&self, _: Customer<'_>, _: u64, _: &Statement<'_>) -> Option<String> {
         Some("replay".to_owned())
     }
 
@@ -150,6 +151,8 @@ fn table(
     }
     for trunk in &mut routing.trunks {
         trunk.limits = CallLimits::default();
+        // No signing service answers in a replay, so `Unsigned` stands for it too.
+        trunk.signed_by = None;
         // An operator's switch outlasts a change that leaves `enabled = false` as it is.
         let running = node.table.trunk_by_name(&trunk.name);
         trunk.enabled |= running.is_some_and(|now| now.is_enabled() && !now.config.enabled);

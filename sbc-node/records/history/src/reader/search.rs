@@ -385,7 +385,9 @@ fn term_filters(request: &pb::SearchCallsRequest) -> Result<Vec<Vec<String>>, Er
     for (text, parties) in numbers {
         if !text.is_empty() {
             let beginnings = parties.iter().flat_map(|party| term::party_search(*party, text));
-            filters.push(beginnings.collect());
+            // An `origid` belongs to the call, and so only to the search for either party.
+            let origid = if parties.len() > 1 { term::origid_search(text) } else { None };
+            filters.push(beginnings.chain(origid).collect());
         }
     }
     let address = request.address.trim();

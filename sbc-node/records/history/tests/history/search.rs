@@ -59,6 +59,20 @@ fn each_filter_finds_its_calls_the_latest_first() {
 }
 
 #[test]
+fn a_call_is_found_by_the_origid_of_either_signature() {
+    let mut node = mixed_calls();
+    let (theirs, ours) =
+        ("12345678-1234-4234-8234-123456789012", "0b9f6c1e-77aa-4c3d-8e21-5d2f0a6b9c44");
+    let identity = json!({ "received": { "origid": theirs }, "sent": { "origid": ours } });
+    node.add(&[with(answered("signed", NOW), json!({ "identity": identity }))]);
+    for typed in [theirs, ours, &ours.to_uppercase()] {
+        assert_eq!(found(&[&node], |r| r.number = typed.into()), ["signed"], "{typed}");
+    }
+    assert_eq!(found(&[&node], |r| r.number = ours[..13].into()), [""; 0]);
+    assert_eq!(found(&[&node], |r| r.called = ours.into()), [""; 0]);
+}
+
+#[test]
 fn a_caller_is_shown_and_found_by_its_display_name() {
     let mut node = mixed_calls();
     let named = json!({ "from": "sip:%2B49171555@x", "from_name": "Erika Müller-Lang" });

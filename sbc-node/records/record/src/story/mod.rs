@@ -3,6 +3,7 @@
 mod bot;
 mod circumstances;
 mod finding;
+mod identity;
 pub(crate) mod legacy;
 mod queue;
 mod text;
@@ -89,6 +90,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
             false => format!("The caller was the registered user {user}."),
         });
     }
+    identity::arrival(record).into_iter().for_each(|line| story.more(line));
     if let Some(route) = &record.route {
         story.more(match &record.called_number {
             Some(number) if number != record.dialled_number() && record.contacts.is_empty() => {
@@ -127,6 +129,9 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
         if let Some(said) = attempt.said.as_ref().filter(|_| !attempt.is_out_of_reach()) {
             story.more(format!("It said: {said}."));
         }
+    }
+    if let Some(line) = identity::departure(record) {
+        story.more(line);
     }
     if record.ringing.is_some() {
         story.at(record.ringing, "It rang.".to_owned());

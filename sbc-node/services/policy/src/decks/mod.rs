@@ -11,7 +11,7 @@ pub(crate) mod file;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use hashbrown::HashMap;
@@ -21,10 +21,8 @@ use sbc_core::routing::{Deck, RateTable};
 use sbc_files::tables::Faults;
 use sbc_sql::{Database, DatabaseConfig};
 
-/// The interval at which changed files are looked for.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A file that has not changed for this time is not being copied any more.
-const WHOLE_AFTER: Duration = Duration::from_secs(5);
+use crate::file_watch::{FileWatch, LOOK_EVERY, version};
+
 /// Longest time for the query of a deck. Other decks are not loaded meanwhile.
 const QUERY_TIME: Duration = Duration::from_secs(300);
 /// The most rates that a database may send.
@@ -57,46 +55,16 @@ fn digest(content: &[u8]) -> Digest {
     digest
 }
 
-/// Modification time and size of a file, which show whether it has changed.
-type Version = Option<(SystemTime, u64)>;
-
 /// A deck and the state of its source.
 struct Loaded {
     source: DeckSource,
     deck: Weak<Deck>,
-    /// The file that was read last.
-    version: Version,
+    file: FileWatch,
     /// The file whose rates are in force.
     digest: Digest,
-    /// A file that is not read yet, and since when it has not changed.
-    changing: Option<(Version, Instant)>,
     /// The time of the last query of a database.
     queried: Option<Instant>,
     problem: Option<Alarm>,
-}
-
-impl Loaded {
-    /// Whether a file has changed and is whole. It then counts as read.
-    fn is_whole(&mut self, found: Version, now: Instant) -> bool {
-        // A file that is being replaced may be missing for a moment.
-        if found.is_none() || found == self.version {
-            self.changing = None;
-            return false;
-        }
-        match self.changing {
-            Some((seen, since)) if seen == found => {
-                let is_whole = now.duration_since(since) >= WHOLE_AFTER;
-                if is_whole {
-                    (self.version, self.changing) = (found, None);
-                }
-                is_whole
-            }
-            Some(_) | None => {
-                self.changing = Some((found, now));
-                false
-            }
-        }
-    }
 }
 
 /// All decks of the process, so that a reload finds those that it already has.
@@ -111,11 +79,6 @@ fn key(source: &DeckSource) -> String {
             format!("sql {} {query}", database.address.expose())
         }
     }
-}
-
-fn version(path: &Path) -> Version {
-    let data = std::fs::metadata(path).ok()?;
-    Some((data.modified().ok()?, data.len()))
 }
 
 /// The deck of a source. A file is read now, unless it is loaded already; a database is queried as
@@ -157,9 +120,8 @@ fn known_or(
     let loaded = Loaded {
         source: source.clone(),
         deck: Arc::downgrade(&deck),
-        version,
+        file: FileWatch::new(version),
         digest,
-        changing: None,
         queried: None,
         problem: None,
     };
@@ -255,7 +217,7 @@ fn due() -> Vec<(String, DeckSource, Arc<Deck>)> {
         let Some(deck) = loaded.deck.upgrade() else { continue };
         let is_due = match &loaded.source {
             DeckSource::File(path) | DeckSource::Version { own: path, .. } => {
-                loaded.is_whole(version(path), Instant::now())
+                loaded.file.is_whole(version(path), Instant::now())
             }
             DeckSource::Sql { every, .. } => {
                 let is_due = loaded.queried.is_none_or(|at| at.elapsed() >= *every);
@@ -293,36 +255,4 @@ async fn from_database(config: &DatabaseConfig, query: &str) -> anyhow::Result<R
         let first = wrong.first().map(|(row, reason)| format!("row {row}: {reason}"));
         anyhow::anyhow!(first.unwrap_or_default())
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_is_read_once_it_has_stopped_changing() {
-        let version = |size| Some((SystemTime::UNIX_EPOCH, size));
-        let source = DeckSource::File("rates.csv".into());
-        let mut loaded = Loaded {
-            source,
-            deck: Weak::new(),
-            version: version(9),
-            digest: Digest::default(),
-            changing: None,
-            queried: None,
-            problem: None,
-        };
-        let begun = Instant::now();
-        let mut look =
-            |seconds, found| loaded.is_whole(found, begun + Duration::from_secs(seconds));
-        assert!(!look(0, version(9)), "it has not changed");
-        for (second, size) in [(2, 1), (4, 2), (6, 3)] {
-            assert!(!look(second, version(size)), "it grows");
-        }
-        assert!(!look(8, version(3)) && !look(10, version(3)));
-        assert!(look(12, version(3)));
-        assert!(!look(14, version(3)), "it is read once");
-        assert!(!look(16, None) && !look(30, version(4)), "it was replaced");
-        assert!(look(36, version(4)));
-    }
 }

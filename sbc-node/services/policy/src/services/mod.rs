@@ -28,11 +28,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures_util::future::{join_all, join3};
 use hashbrown::HashMap;
 use sbc_base::alarm::{Alarm, distinct};
 use sbc_base::supervisor::supervised;
 use sbc_core::consult::{Consulting, Decision, Findings, LookUp, Question, Reply, Subject};
 use sbc_core::contract::{Input, ResolveId};
+use sbc_core::routing::LookupAnswer;
 use sbc_core::shard::Core;
 use sbc_core::sip::{UriRef, bare_user};
 use serde::Deserialize;
@@ -286,9 +288,14 @@ impl Set {
                 None => None,
             }
         };
-        let (found, identity) =
-            futures_util::future::join(futures_util::future::join_all(found), identity).await;
-        let mut findings = Findings { identity, ..Findings::default() };
+        let answers = subject.lookups.iter().map(async |look_up| {
+            let is_found = self.find(look_up).await.ok()?.is_some();
+            let number = look_up.arguments.first()?.clone();
+            Some(LookupAnswer { lookup: look_up.name.clone(), number, is_found })
+        });
+        let (found, identity, answers) = join3(join_all(found), identity, join_all(answers)).await;
+        let answers = answers.into_iter().flatten().collect();
+        let mut findings = Findings { identity, answers, ..Findings::default() };
         for (one, found) in found {
             let is_portability = one.what == Use::Portability;
             findings.is_portability_known |= is_portability && matches!(found, Ok(None));

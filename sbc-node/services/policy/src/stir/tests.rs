@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
 use sbc_core::consult::{Subject, Verified};
-use sbc_core::stir::{Attestation, Signer as _, Statement, Traced};
+use sbc_core::stir::{Attestation, Customer, Signer as _, Statement, Traced};
 use sbc_edge::transport::{revocation, tls};
 use sbc_files::time::unix_ms;
 use sbc_http::HttpResponse;
 
 use super::certificates::{Certificates, Download};
-use super::{Key, KeyConfig, Policy, Verifier, VerifierConfig};
+use super::{
+    CustomerKeyConfig, Key, KeyConfig, KeyRing, KeyRingConfig, Policy, Verifier, VerifierConfig,
+};
 
 const URL: &str = "https://certs.example/sp.pem";
 
@@ -160,11 +162,17 @@ fn subject(identities: impl IntoIterator<Item = String>) -> Subject {
         called_first: "+12025550101".into(),
         asserted: None,
         identities: identities.into_iter().map(Into::into).collect(),
+        lookups: Vec::new(),
     }
 }
 
 fn caller(called: &str) -> Statement<'_> {
-    Statement::Caller { attestation: Attestation::Partial, caller: "12025550100", called }
+    Statement::Caller {
+        attestation: Attestation::Partial,
+        caller: "12025550100",
+        called,
+        origid: "1",
+    }
 }
 
 fn diverted<'a>(from: &'a str, called: &'a str) -> Statement<'a> {
@@ -228,10 +236,10 @@ async fn rfc8946_a_forwarded_call_is_valid_if_its_diversions_are_signed() {
     let forged = w.judge(&call("+12025550101", "+12025550102", &[&fresh, &forged])).await;
     assert_ne!(forged.verstat, PASSED);
 
-    let traced = w.key.traced(&[&third, &first, &second]);
+    let traced = KeyRing::default().traced(&[&third, &first, &second]);
     let wanted = Traced { caller: "12025550100".into(), called: "12025550103".into() };
     assert_eq!(traced, Some(wanted));
-    assert_eq!(w.key.traced(&["x"]), None);
+    assert_eq!(KeyRing::default().traced(&["x"]), None);
 }
 
 #[tokio::test]
@@ -370,4 +378,38 @@ async fn certificates_come_from_allowed_hosts_and_trusted_authorities() {
     ] {
         assert_eq!(certificates.is_allowed(url), allowed, "{url}");
     }
+}
+
+#[test]
+fn a_call_is_signed_with_the_key_of_its_tenant_its_trunk_its_class_or_the_provider() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key.pem");
+    std::fs::write(&path, pair().serialize_pem()).unwrap();
+    let key = |url: &str| KeyConfig { path: path.clone(), url: url.to_owned() };
+    let own = |sources: &[&str], tenants: &[&str], url| CustomerKeyConfig {
+        sources: sources.iter().copied().map(Into::into).collect(),
+        tenants: tenants.iter().copied().map(Into::into).collect(),
+        key: key(url),
+    };
+    let customers = vec![
+        own(&["resellers"], &[], "class"),
+        own(&["acme"], &[], "trunk"),
+        own(&[], &["a.example"], "tenant"),
+    ];
+    let mut config = KeyRingConfig { provider: Some(key("provider")), customers };
+    let certificate = |config: &KeyRingConfig, trunk, class, tenant| {
+        let ring = KeyRing::read(config, Arc::default()).unwrap();
+        let value = ring.sign(Customer { trunk, class, tenant }, 1, &caller("2"))?;
+        Some(sbc_core::passport::read(&value).unwrap().url)
+    };
+    for (trunk, class, tenant, expected) in [
+        ("acme", Some("resellers"), Some("A.example"), "tenant"),
+        ("acme", Some("resellers"), Some("b.example"), "trunk"),
+        ("beta", Some("resellers"), None, "class"),
+        ("beta", None, None, "provider"),
+    ] {
+        assert_eq!(certificate(&config, trunk, class, tenant).as_deref(), Some(expected));
+    }
+    config.provider = None;
+    assert_eq!(certificate(&config, "beta", None, None), None);
 }

@@ -9,13 +9,13 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use rustls::RootCertStore;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_core::consult::{Subject, Verified};
+use sbc_core::passport::{self, Passport};
 use sbc_core::stir::canonical;
 use sbc_edge::transport::{revocation, tls};
 use sbc_files::time::unix_ms;
 use serde::Deserialize;
 
 use super::certificates::{self, Certificates};
-use super::passport::{self, Passport};
 
 /// The maximum age of a PASSporT, and the most that it may lie in the future (RFC 8224 §4.3).
 const FRESH_S: u64 = 60;

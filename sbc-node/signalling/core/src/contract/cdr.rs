@@ -16,6 +16,7 @@ use crate::charging_vector::ChargingVector;
 use crate::grounds::{Grounds, Unusable};
 use crate::media::{Side, StreamStats};
 use crate::net::Transport;
+use crate::passport::Signature;
 use crate::routing::{RejectCause, TrunkConfig};
 use crate::script::Vars;
 
@@ -258,6 +259,19 @@ pub struct CdrContact {
     pub uri: String,
 }
 
+/// The facts about the caller's number: its signatures, and the screening rule that has fitted it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CdrIdentity {
+    /// `None` if the SBC does not verify the calls of the trunk.
+    pub verstat: Option<Box<str>>,
+    pub received: Option<Signature>,
+    /// That of the last INVITE or 302 that had one.
+    pub sent: Option<Signature>,
+    pub rule: Option<Box<str>>,
+    /// The word for the action of `rule`.
+    pub action: Option<Box<str>>,
+}
+
 /// The maximum number of takeovers that a CDR lists.
 pub const TAKEOVERS_MAX: usize = 16;
 
@@ -308,6 +322,8 @@ pub struct Billing {
     pub sms: Option<Box<CdrText>>,
     /// `None` unless a trunk of the call has sent or got a P-Charging-Vector.
     pub vector: Option<Arc<ChargingVector>>,
+    /// `None` unless the call was verified, signed or screened.
+    pub identity: Option<Box<CdrIdentity>>,
 }
 
 impl Billing {

@@ -725,6 +725,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut CallTable, event: transaction::Event<Pu
             Purpose::Exchange { call, number } => {
                 calls.exchange_response(cx, call, number, &message);
             }
+            Purpose::Signing(call, id) => calls.signing_response(cx, call, id, &message),
             Purpose::Recorder(id) => calls.recorder_response(cx, id, &message),
             Purpose::Relay { index, number } => {
                 calls.relays.response(cx, index, number, &message);

@@ -25,6 +25,7 @@ mod list;
 #[cfg(test)]
 mod list_tests;
 mod number;
+mod number_set;
 mod policy;
 mod prefix;
 mod quality;
@@ -37,6 +38,7 @@ mod request;
 mod route;
 mod rows;
 mod schedule;
+mod screening;
 mod share;
 mod source;
 mod starts;
@@ -82,6 +84,7 @@ pub use health::{Health, HealthChange, PeerHealth, PeerProblem, ProbePolicy};
 pub use list::{ListError, Listed, TargetList};
 pub use number::{Field, Numbers, Translation, is_emergency_service};
 pub use number::{apply as translate_number, is_service};
+pub use number_set::{NumberList, NumberSet, NumberSetBuilder};
 pub use policy::{
     CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
     Hold, MediaSecurity, PostDialLimit, PreconditionMode, Redirects, SessionTimerMode,
@@ -101,6 +104,10 @@ pub use request::{Unroutable, called};
 pub use route::{ProxyOptions, RouteConfig, RouteMatch, RouteTarget, UserMatch};
 pub use rows::{Assignment, BlockedCallers, NumberTable, ROWS_MAX, Rows, TableFull};
 pub use schedule::Schedule;
+pub use screening::{
+    LookupAnswer, NETWORK_BLOCKED, PresentedNumber, ScreenAction, ScreenConditions, ScreenRule,
+    ScreenedCall, Screening,
+};
 pub use share::{Capacity, Demand, LimitKey};
 pub use share::{CapacityRequest, Claimed, Claims, FullLimit};
 pub use table::{

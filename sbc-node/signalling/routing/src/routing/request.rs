@@ -5,7 +5,7 @@ use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef};
 
 /// The number of P-Asserted-Identity values that are screened; RFC 3325 §9.1 allows two.
-const IDENTITIES_MAX: usize = 4;
+pub(super) const IDENTITIES_MAX: usize = 4;
 
 /// The reason why routing cannot read a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl Table {
 }
 
 /// The global form of a local number whose `phone-context` is a prefix (RFC 3966 §5.1.5).
-fn in_context(uri: UriRef<'_>) -> Option<String> {
+pub(super) fn in_context(uri: UriRef<'_>) -> Option<String> {
     let context = uri.number_params().get("phone-context").filter(|c| c.starts_with('+'))?;
     let local = uri.user()?;
     Some(format!("{context}{}", local.strip_prefix('0').unwrap_or(local)))

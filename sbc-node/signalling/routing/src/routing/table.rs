@@ -10,6 +10,7 @@ mod front_sources;
 mod fronted_names;
 mod handover;
 mod hops;
+mod identity;
 mod index;
 mod limits;
 mod lists;
@@ -39,6 +40,7 @@ use super::prefix::{PrefixTable, PrefixTarget};
 use super::removed::RemovedTrunks;
 use super::route::{RouteConfig, RouteTarget};
 use super::rows::Rows;
+use super::screening::{ScreenRule, Screening};
 use super::share::{LimitKey, Sharing};
 use super::source::Sources;
 use super::trunk::{Peer, Trunk, TrunkConfig, TrunkId, TrunkState};
@@ -87,6 +89,8 @@ pub struct RoutingConfig {
     /// In order: the first one that matches decides.
     pub routes: Vec<RouteConfig>,
     pub admission: AdmissionConfig,
+    /// In order.
+    pub screening: Vec<ScreenRule>,
     pub unknown_source: UnknownSource,
     /// The time zone for the hours of routes.
     pub zone: Zone,
@@ -250,6 +254,7 @@ pub struct Table {
     emergency: Emergency,
     node: Arc<Gate>,
     callers: Callers,
+    screening: Screening,
     /// Kept across reloads.
     sharing: Arc<Sharing>,
     unknown_source: UnknownSource,
@@ -296,6 +301,7 @@ impl Table {
             emergency: Emergency::new(&config.admission.emergency),
             node: previous.map_or_else(Arc::default, |p| p.node.clone()),
             callers: Callers::default(),
+            screening: Screening::new(config.screening, previous.map(|p| &p.screening)),
             sharing: previous.map_or_else(Arc::default, |p| p.sharing.clone()),
             unknown_source: config.unknown_source,
             zone: config.zone,

@@ -78,6 +78,15 @@ impl Dialled {
         Some(Dialled { head: Number(NonZeroU64::new(mark * 10_u64.pow(kept) + value)?), digits })
     }
 
+    pub(super) fn digits(self) -> usize {
+        self.digits
+    }
+
+    /// The [twin](Number::twin) of the number.
+    pub(super) fn twin(self) -> Option<Dialled> {
+        Some(Dialled { head: self.head.twin()?, ..self })
+    }
+
     /// The whole number, unless it is too long.
     pub(super) fn number(self) -> Option<Number> {
         (self.digits <= DIGITS_MAX).then_some(self.head)

@@ -17,6 +17,7 @@ use super::core_registrar::{CoreRegistrar, ImsPolicy};
 use super::dialect::Dialect;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
+use super::number_set::NumberSet;
 use super::policy::{
     CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
     Hold, MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers, VectorPolicy,
@@ -27,7 +28,7 @@ use super::recording::RecordPolicy;
 use super::registration::{Account, RegisterConfig, Registration};
 use crate::net::{InterfaceId, Mode, ResolveQuery, Transport, WAITING_ROOM};
 use crate::sip::HeaderName;
-use crate::stir::Attestation;
+use crate::stir::{AttestationPolicy, SigningCounts};
 
 /// Identifies a trunk while the process runs: a trunk keeps its id across reloads, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -166,8 +167,14 @@ pub struct TrunkConfig {
     pub headers: HeaderPolicy,
     /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
     pub signed: bool,
+    /// The trunk of the service that signs these INVITEs in place of our key.
+    pub signed_by: Option<Arc<str>>,
     /// The attestation level in the PASSporTs for callers of this trunk.
-    pub attestation: Attestation,
+    pub attestation: AttestationPolicy,
+    /// The numbers that its callers own, besides those that the table of numbers gives it.
+    pub callers: Option<Arc<NumberSet>>,
+    /// The number that a screening rule presents in place of a caller's.
+    pub caller_id: Option<Arc<str>>,
     /// Types of bodies other than SDP that may cross; `None` for all if the trunk is trusted,
     /// otherwise for none.
     pub bodies: Option<Vec<Box<str>>>,
@@ -254,7 +261,10 @@ impl TrunkConfig {
             reports_failed_texts: false,
             headers: HeaderPolicy::default(),
             signed: false,
-            attestation: Attestation::Gateway,
+            signed_by: None,
+            attestation: AttestationPolicy::GATEWAY,
+            callers: None,
+            caller_id: None,
             bodies: None,
             redirects: Redirects::default(),
             diversions: Diversions::default(),
@@ -361,6 +371,18 @@ impl TrunkConfig {
         self.trusted || self.headers.accepts(name)
     }
 
+    /// Whether this trunk gets the Identity headers of a request from the trunk `from` without any header
+    /// policy (RFC 8224 §6.2). We sign for our customers, so theirs must not take the place of our signature.
+    pub fn gets_signatures_of(&self, from: &TrunkConfig) -> bool {
+        if from.users {
+            false
+        } else if self.signed {
+            from.attestation == AttestationPolicy::GATEWAY
+        } else {
+            from.trusted && self.trusted
+        }
+    }
+
     /// Whether a body of type `kind` (such as `application/isup`) may cross to or from the trunk.
     pub fn passes_body(&self, kind: &str) -> bool {
         let Some(types) = &self.bodies else { return self.trusted };
@@ -396,12 +418,26 @@ pub(super) struct TrunkState {
     pub(super) gate: Arc<Gate>,
     pub(super) quality: Quality,
     bandwidth: Arc<Bandwidth>,
+    signing: SigningCounts,
+}
+
+impl Trunk {
+    /// The results of this trunk as a signing service.
+    pub fn signing_counts(&self) -> &SigningCounts {
+        &self.state.signing
+    }
 }
 
 impl TrunkState {
     pub(super) fn new(is_enabled: bool, gate: Arc<Gate>) -> TrunkState {
         let enabled = AtomicBool::new(is_enabled);
-        TrunkState { enabled, gate, quality: Quality::default(), bandwidth: Arc::default() }
+        TrunkState {
+            enabled,
+            gate,
+            quality: Quality::default(),
+            bandwidth: Arc::default(),
+            signing: SigningCounts::default(),
+        }
     }
 }
 

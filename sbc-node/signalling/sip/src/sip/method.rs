@@ -148,7 +148,8 @@ impl fmt::Display for Method {
 /// - 513: a message, its headers or its body is over the limit
 /// - 555: a REGISTER that names a push service which is not in `providers` (RFC 8599)
 /// - 580: a caller whose [preconditions](mobile.md#preconditions) fail or time out
-/// - 603: a script or an application rejects a request without giving a status
+/// - 603: a script or an application rejects a request without giving a status; with the phrase
+///   `Network Blocked`, a [screening rule](screening.md) with `then = "block"`
 pub fn reason_phrase(status: u16) -> &'static str {
     match status {
         100 => "Trying",

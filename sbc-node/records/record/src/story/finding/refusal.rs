@@ -110,6 +110,10 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
             "Ask the caller's carrier to sign its calls, or relax `missing`, `invalid` or `verify` in `[stir]`."
                 .to_owned(),
         ),
+        RejectCause::Screening => (
+            format!("A screening rule stopped the call of {caller}{detail}."),
+            "This is on purpose. To allow the caller, change that `[[screen]]` or its list.".to_owned(),
+        ),
         RejectCause::Later(_) => return None,
     })
 }

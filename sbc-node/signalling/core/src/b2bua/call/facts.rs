@@ -15,6 +15,7 @@ use crate::contract::{
     ReplicatedCall, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
 use crate::media::Side;
+use crate::passport::Signature;
 use crate::queues::{Address, ContextHeader, QueueOutcome, QueueVisit};
 use crate::redact;
 use crate::script::Vars;
@@ -180,9 +181,15 @@ impl Facts {
         self.billing.is_picked_up = true;
     }
 
-    /// The call goes on as it was billed before a redirection. The fields of the script stay.
+    /// The call goes on as it was billed before a redirection. The fields of the script and the
+    /// signatures stay.
     pub(crate) fn redirection_ended(&mut self, before: Billing) {
-        self.billing = Billing { fields: std::mem::take(&mut self.billing.fields), ..before };
+        let fields = std::mem::take(&mut self.billing.fields);
+        self.billing = Billing { fields, identity: self.billing.identity.take(), ..before };
+    }
+
+    pub(crate) fn signature_sent(&mut self, signature: Signature) {
+        self.billing.identity.get_or_insert_default().sent = Some(signature);
     }
 
     pub(crate) fn vector_changed(&mut self, vector: ChargingVector) {

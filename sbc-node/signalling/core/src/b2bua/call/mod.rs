@@ -21,6 +21,7 @@ mod redirections;
 mod replica;
 mod services;
 mod setup;
+mod signing;
 mod silence;
 mod transfer;
 
@@ -42,5 +43,6 @@ pub(crate) use redirections::*;
 pub(crate) use replica::*;
 pub(crate) use services::*;
 pub(crate) use setup::*;
+pub(crate) use signing::{Signing, SigningId, SigningRequest};
 pub(crate) use silence::*;
 pub(crate) use transfer::*;

@@ -37,6 +37,8 @@ pub(crate) struct Search {
     pub(crate) insecure: bool,
     /// The number that has rung in vain, and that no further carrier is asked for. A takeover forgets it.
     pub(crate) rung: Option<Box<str>>,
+    /// A signing service has failed, so the further targets do not wait for one.
+    pub(crate) has_signing_failed: bool,
     /// Routes whose application was asked, and whose recording policy has yet to be applied.
     pub(crate) controlled_routes: Vec<Arc<str>>,
     /// Capacity for the next contact or the next targets.
@@ -57,6 +59,7 @@ impl Search {
             redirections: Redirections::default(),
             insecure: false,
             rung: None,
+            has_signing_failed: false,
             controlled_routes: Vec::new(),
             claims: Claims::default(),
             next_plan: None,

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::leg::{Leg, PeerPreconditions};
 use super::redirections::Search;
+use super::signing::Signing;
 use super::transfer::{BridgedDial, Referred};
 use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
@@ -188,6 +189,7 @@ pub(crate) struct Attempt {
     pub(crate) wants_appearance: bool,
     pub(crate) timer: Option<TimerKey>,
     pub(crate) scripted: Option<Scripted>,
+    pub(crate) signing: Signing,
 }
 
 /// The script's changes to Request-URI, From and To in the INVITE to a target.

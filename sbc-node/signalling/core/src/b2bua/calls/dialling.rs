@@ -4,7 +4,9 @@
 use super::call::Call;
 use super::hand_over::{commit_withheld, refuses_answer};
 use super::{CallTable, acceptance};
-use crate::b2bua::call::{Answered, Awaited, FinalRefusal, Initiation, Leg, Phase, Stage, Step};
+use crate::b2bua::call::{
+    Answered, Awaited, CallKey, FinalRefusal, Initiation, Leg, Phase, SigningId, Stage, Step,
+};
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
@@ -112,6 +114,21 @@ impl CallTable {
             }
             (_, _) => {}
         }
+    }
+
+    /// A response of a signing service. Its call may have ended meanwhile.
+    pub(crate) fn signing_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        call: CallKey,
+        id: SigningId,
+        response: &Message,
+    ) {
+        let Some(status) = response.status().filter(|status| *status >= 200) else { return };
+        if status < 300 {
+            hang_up_stray(cx, response, None);
+        }
+        self.with_dialer(cx, call, |dialer, cx| dialer.signing_answered(cx, id, status, response));
     }
 
     /// The cluster has answered whether a limit has capacity. The call may have ended meanwhile.
@@ -234,6 +251,9 @@ impl Call {
             let Some(mut dialer) = self.dialer() else { return };
             let next = dialer.next_leg(cx);
             if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_credit(cx, *number, b)) {
+                continue;
+            }
+            if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_signature(cx, *number, b)) {
                 continue;
             }
             for route in std::mem::take(&mut dialer.setup.search.controlled_routes) {

@@ -248,6 +248,9 @@ impl CallTable {
                     call.end_if_failed(cx, failure);
                 });
             }
+            Purpose::Signing(call, id) => {
+                self.with_dialer(cx, call, |dialer, cx| dialer.signing_request_lost(cx, id));
+            }
             Purpose::Recorder(id) => self.recorder_unreached(cx, id, error.is_some()),
             Purpose::Relay { index, number } => self.relays.failed(cx, index, number),
             Purpose::Subscription { index, number, exchange } => {
@@ -312,6 +315,10 @@ impl CallTable {
             ResolveFor::Attempt { call, attempt } => {
                 self.with_dialer(cx, call, |dialer, cx| dialer.resolved(cx, attempt, result));
             }
+            ResolveFor::Signing { call, id } => {
+                let targets = result.unwrap_or_default();
+                self.with_dialer(cx, call, |it, cx| it.signing_peer_resolved(cx, id, targets));
+            }
             ResolveFor::Leg { call, side } => {
                 self.with(cx, call, |call, _| {
                     if let Some(leg) = call.leg_mut(side) {
@@ -347,7 +354,10 @@ impl CallTable {
             Some(ResolveFor::Subscription { key, side }) => {
                 self.relays.subscriptions.located(cx, key, side, &found);
             }
-            Some(ResolveFor::Leg { .. } | ResolveFor::Recorder { .. }) | None => {}
+            Some(
+                ResolveFor::Leg { .. } | ResolveFor::Signing { .. } | ResolveFor::Recorder { .. },
+            )
+            | None => {}
         }
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::call_id::CallId;
+use crate::contract::CdrIdentity;
 use crate::grounds::Grounds;
 use crate::net::Flow;
 use crate::registrar::{DomainAliases, ImsCaller, PasswordId};
@@ -90,6 +91,7 @@ pub(crate) struct Refuse {
     pub(crate) call: Option<CallId>,
     /// Fields of the script in the CDR.
     pub(crate) fields: Vars,
+    pub(crate) identity: Option<Box<CdrIdentity>>,
 }
 
 impl Refuse {
@@ -104,6 +106,7 @@ impl Refuse {
             about: Box::default(),
             call: None,
             fields: Vars::new(),
+            identity: None,
         }
     }
 
@@ -125,6 +128,7 @@ impl From<crate::routing::Reject> for Refuse {
             about: reject.about,
             call: None,
             fields: Vars::new(),
+            identity: None,
         }
     }
 }

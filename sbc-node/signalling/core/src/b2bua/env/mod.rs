@@ -59,7 +59,7 @@ use watches::Watches;
 use wiretap::Wiretap;
 
 use super::call::{
-    CallKey, CallTimer, PeerPath, PendingRequest, Recipient, RecorderId, Step, SubKey,
+    CallKey, CallTimer, PeerPath, PendingRequest, Recipient, RecorderId, SigningId, Step, SubKey,
     swap_in_message,
 };
 use crate::call_id::CallId;
@@ -83,6 +83,8 @@ use crate::transaction::{ClientId, ClientRequest, Large, ServerId, TransactionLa
 pub(crate) enum Purpose {
     /// The INVITE of an attempt.
     Invite { call: CallKey, attempt: u16 },
+    /// The INVITE to a signing service.
+    Signing(CallKey, SigningId),
     /// A request inside a call.
     Exchange { call: CallKey, number: u16 },
     /// A request outside any dialog that we forward.
@@ -130,6 +132,11 @@ pub(crate) enum ResolveFor {
     Attempt {
         call: CallKey,
         attempt: u16,
+    },
+    /// The peer of a signing service is a name.
+    Signing {
+        call: CallKey,
+        id: SigningId,
     },
     /// The next hop of a leg changed to a name.
     Leg {

@@ -46,6 +46,8 @@ pub(crate) struct Candidate {
     /// The caller has dialled an emergency call, whatever the script makes of its number.
     pub(crate) emergency: bool,
     pub(crate) findings: Findings,
+    /// The screening rule that has decided, and the word for its action.
+    pub(crate) screened_by: Option<(Arc<str>, &'static str)>,
     pub(crate) decision: Decision,
     pub(crate) vars: Vars,
     /// Fields of the script in the CDR.

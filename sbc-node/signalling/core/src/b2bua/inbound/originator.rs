@@ -14,7 +14,8 @@ use crate::contract::Replaced;
 use crate::fleet::TENANT_PARAM;
 use crate::registrar::{ImsCaller, is_public_number};
 use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk};
-use crate::sip::{HeaderName, Message, escape_user};
+use crate::sip::{HeaderName, Message, escape_user, unescaped};
+use crate::stir::canonical;
 use crate::user_id::UserId;
 
 /// A trunk, or a registered user on its own trunk.
@@ -99,6 +100,16 @@ impl Originator {
 
     pub(crate) fn caller_id(&self) -> &CallerId {
         &self.caller
+    }
+
+    /// Whether the caller is a user whose password was verified, and a number is its caller ID or one of
+    /// its names.
+    pub(crate) fn is_users_number(&self, number: &str) -> bool {
+        let (Some(name), Some(number)) = (&self.caller.asserted, canonical(number)) else {
+            return false;
+        };
+        let mut own = self.caller.number.as_deref().into_iter().chain([name.as_str()]);
+        own.any(|own| canonical(&unescaped(own)).as_ref() == Some(&number))
     }
 
     /// The phone of an IMS core, if this party is that phone and sends its own request.

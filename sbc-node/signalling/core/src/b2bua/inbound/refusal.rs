@@ -59,6 +59,7 @@ pub(crate) fn record_refused(
     };
     cdr.billing.user = user.as_ref().map(Into::into);
     cdr.billing.fields = why.fields.clone();
+    cdr.billing.identity.clone_from(&why.identity);
     if !why.reason.is_empty() {
         cdr.reason.clone_from(&why.reason);
     }

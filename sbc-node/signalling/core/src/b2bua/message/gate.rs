@@ -61,6 +61,13 @@ impl<'a> Gate<'a> {
         HeaderPolicy::crosses(&self.from.headers, &self.to.headers, header.id, header.name)
     }
 
+    /// Whether a header is a signature that goes on with its request, although no policy names it.
+    fn is_passed_signature(&self, header: &Header<'_>) -> bool {
+        header.id == HeaderName::Identity
+            && self.message.is_request()
+            && self.to.gets_signatures_of(self.from)
+    }
+
     /// Whether a header crosses.
     pub(crate) fn passes(&self, header: &Header<'_>) -> bool {
         if self.emergency && header.id == HeaderName::CallInfo && is_emergency_data(header.value) {
@@ -83,9 +90,8 @@ impl<'a> Gate<'a> {
             HeaderRule::Network => self.from.is_believed_for(header.id),
             HeaderRule::Location => self.emergency || self.is_named(header),
             HeaderRule::Product => self.is_named(header),
-            HeaderRule::Policy => {
-                ims::decides(header, self.from, self.to).unwrap_or_else(|| self.is_named(header))
-            }
+            HeaderRule::Policy => ims::decides(header, self.from, self.to)
+                .unwrap_or_else(|| self.is_named(header) || self.is_passed_signature(header)),
             HeaderRule::Challenge => challenges_pass(self.from, self.to),
             HeaderRule::Credentials => {
                 self.from.users

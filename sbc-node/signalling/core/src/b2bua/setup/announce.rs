@@ -15,7 +15,7 @@ use crate::b2bua::message::{early_media, wire};
 use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::parts::Responder;
 use crate::media::{Play, PlayMode, Side};
-use crate::routing::Trunk;
+use crate::routing::{NETWORK_BLOCKED, Trunk};
 use crate::sip::HeaderName;
 
 /// The longest announcement. Proxies give up after three minutes without a response (RFC 3261 §16.6).
@@ -41,6 +41,10 @@ impl Responder<'_> {
         cx: &mut Cx<'_>,
         refusal: FinalRefusal,
     ) -> Option<FinalRefusal> {
+        // A caller that hangs up during an announcement would never learn where to complain.
+        if refusal.reason == NETWORK_BLOCKED {
+            return Some(refusal);
+        }
         let sound = announcement(cx, &self.a.trunk, &self.facts.billing().route, refusal.status);
         let Some(sound) = sound else { return Some(refusal) };
         let Some(answer) = self.own_answer(cx) else { return Some(refusal) };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
+use super::signature::SignedCall;
 use super::visit;
 use super::{lines, preconditions, users};
 use crate::b2bua::call::{
@@ -86,7 +87,8 @@ impl Dialer<'_> {
         }
         loop {
             let attempts = self.setup.trying_mut()?.attempts.iter_mut();
-            let mut unsent = attempts.filter(|a| a.leg.is_none() && !a.awaits_caller);
+            let mut unsent =
+                attempts.filter(|a| a.leg.is_none() && !a.awaits_caller && !a.signing.is_pending());
             let (number, target) = unsent.find_map(|a| Some((a.number, a.addresses.pop()?)))?;
             match self.new_leg(cx, number, target) {
                 Some(leg) => {
@@ -237,6 +239,8 @@ impl Dialer<'_> {
         );
         lines::name_appearance(cx, &mut out, key.id, &leg);
         let to = &hop.trunk.config;
+        let signed = SignedCall::new(&self.account, search, setup.referred.as_ref(), hop);
+        let signatures = signed.signatures(cx, attempt.signing.passports());
         let written = Invite {
             message: &search.invite,
             from: match &setup.referred {
@@ -256,6 +260,7 @@ impl Dialer<'_> {
             },
             context: setup.stay.as_deref().map_or(&[][..], QueueStay::context),
             attestation: setup.attestation,
+            signatures: &signatures,
             vector: self.account.facts.billing().vector.as_deref(),
             offer: offer.as_deref(),
             preconditions: leg.peer.preconditions,
@@ -273,6 +278,9 @@ impl Dialer<'_> {
                 }
             }
             Err(status) => return self.attempt_failed(cx, number, status, None),
+        }
+        if let Some(signature) = signatures.of_caller {
+            self.account.facts.signature_sent(signature);
         }
         let dest = wire::destination(&leg.hop);
         let limits = [to.failover.no_answer, silence_max, search.redirections.member_ring];
@@ -350,7 +358,9 @@ impl Dialer<'_> {
     pub(crate) fn attempt_timer(&mut self, cx: &mut Cx<'_>, number: u16) {
         let Some(attempt) = self.setup.attempt_mut(number) else { return cx.bug(TIMER_LEFT) };
         attempt.timer = None;
-        if attempt.awaits_caller {
+        if attempt.signing.is_pending() {
+            self.signing_failed(cx, number, "no answer in time".to_owned());
+        } else if attempt.awaits_caller {
             // A further target would wait for the same reservation.
             self.setup.search.next_hop = self.setup.search.plan.targets.len();
             self.end_attempt(cx, number, Failure::own(580, AttemptCause::Media));
@@ -413,13 +423,14 @@ impl Dialer<'_> {
                 cx.users.queues.note_response(referred.by.id, cx.now, response);
             }
             failure.status = 486;
+            failure.reason = "";
         }
         // Its ring time is not repeated by another trunk.
         if is_member && matches!(failure.cause, Some(AttemptCause::NoAnswer)) {
             search.next_hop = search.plan.targets.len();
         }
         let Failure { status, followed, .. } = failure;
-        let fails_over = hop.trunk.config.failover.applies(status);
+        let fails_over = hop.trunk.config.failover.applies(status) && !failure.is_network_block();
         trying.hop = attempt.hop;
         trying.note_unreached(&failure, !attempt.forks.is_empty());
         trying.over |= fails_over || failure.message.is_none() || status == 503;
@@ -567,7 +578,7 @@ fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
 /// Chooses the source address for a target, normally from the caller's address group. A provider at
 /// which we register expects our calls from the registered address; a connection can only begin at
 /// an address of this node.
-fn near(cx: &Cx<'_>, trunk: &TrunkConfig, target: Target, group: u32) -> Option<Target> {
+pub(super) fn near(cx: &Cx<'_>, trunk: &TrunkConfig, target: Target, group: u32) -> Option<Target> {
     let interface = cx.env.config.interfaces.get(usize::from(trunk.interface.0))?;
     Some(match trunk.register.is_empty() || target.transport.is_reliable() {
         true => interface.from_group(target, group),

@@ -1,7 +1,7 @@
 //! A new INVITE on its way to become a call.
 //!
 //! ```text
-//! received ─ rules ─ numbers ─ blocked callers ─▶ services ─▶ on_request ─▶ route ─▶ application ─▶ limits ─▶ call
+//! received ─ rules ─ numbers ─ blocked callers ─▶ services ─▶ screening ─▶ on_request ─▶ route ─▶ application ─▶ limits ─▶ call
 //! ```
 //!
 //! Services, look-ups of the script and applications answer later. Meanwhile the candidate waits here;
@@ -9,7 +9,7 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
-use super::{blocked, codes, lines, pickup, replacing, users, verstat};
+use super::{blocked, codes, lines, pickup, replacing, screening, users, verstat};
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
     new_call_id,
@@ -74,6 +74,7 @@ impl Candidate {
             asserted,
             emergency,
             findings: Findings::default(),
+            screened_by: None,
             decision: Decision::None,
             vars: Vars::new(),
             fields: Vars::new(),
@@ -108,22 +109,31 @@ impl Candidate {
         candidate.screen(cx, calls.len())
     }
 
-    /// Passes the INVITE to the services and the script, if there are any.
+    /// Passes the INVITE to the services, the screening rules and the script, if there are any.
     pub(super) fn screen(self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
-        let screened = cx.env.config.consulting.screens(self.sender.trunk.name());
+        let lookups = screening::lookups(cx, &self);
+        let screened =
+            cx.env.config.consulting.screens(self.sender.trunk.name()) || !lookups.is_empty();
         let scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
         if !screened && !scripted {
-            return self.admit(cx, calls);
+            return self.apply_screening(cx, calls);
         }
         // Services are not asked about a call that is refused anyway.
         if let Err(refuse) = invite::check_before_routing(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
         if !screened || self.emergency {
-            return self.run_script(cx, calls);
+            return self.apply_screening(cx, calls);
         }
-        let question = Question::Screen(self.subject());
-        self.wait(cx, question, None)?.run_script(cx, calls)
+        let question = Question::Screen(Subject { lookups, ..self.subject() });
+        self.wait(cx, question, None)?.apply_screening(cx, calls)
+    }
+
+    fn apply_screening(mut self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
+        match screening::apply(cx, &mut self) {
+            Ok(()) => self.run_script(cx, calls),
+            Err(refuse) => self.refuse_audibly(cx, refuse, calls),
+        }
     }
 
     /// Takes the answer of a service, or with `ticket` that to a look-up of the script.
@@ -138,10 +148,11 @@ impl Candidate {
             (Reply::Screened(findings), _) => {
                 if let Some((status, reason)) = findings.identity.as_ref().and_then(|i| i.refusal) {
                     let cause = Some(RejectCause::Identity);
+                    self.findings = findings;
                     return self.refused(cx, Refuse { cause, ..Refuse::new(status, reason) });
                 }
                 self.learn(cx, findings);
-                self.run_script(cx, calls)
+                self.apply_screening(cx, calls)
             }
             (Reply::Controlled(decision), _) => {
                 self.decide(decision);
@@ -331,7 +342,7 @@ impl Candidate {
         let received = InboundRequest { message: self.received.clone(), ..self.request };
         let call = Some(self.id);
         let fields = self.fields.clone();
-        let refuse = Refuse { sender, call, fields, ..refuse };
+        let refuse = Refuse { sender, call, fields, identity: self.cdr_identity(), ..refuse };
         refusal::refuse_call(cx, &received.incoming(), &refuse);
         lines::call_refused(cx, self);
     }

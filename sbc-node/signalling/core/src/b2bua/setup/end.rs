@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{failure, redirect};
-use crate::b2bua::call::{Attempt, Ending, Facts, Fork, Leg, Phase, Setup, Stage, Trying};
+use crate::b2bua::call::{Attempt, Ending, Facts, Fork, Leg, Phase, Setup, Signing, Stage, Trying};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{charging_vector, secure};
@@ -21,6 +21,9 @@ impl Attempt {
     /// Removes the attempt's timer and dialogs from the shard's tables.
     pub(crate) fn forget(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(&mut self.timer);
+        if let Signing::Pending(request) = &mut self.signing {
+            cx.cancel(request.client.take(), Lines::default());
+        }
         self.forks.iter().for_each(|fork| fork.end(cx));
         if let Some(leg) = &self.leg {
             cx.env.dialogs.ended(&leg.dialog.local_tag);

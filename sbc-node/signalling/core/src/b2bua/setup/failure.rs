@@ -5,7 +5,7 @@ use crate::b2bua::message::gate;
 use crate::b2bua::offer_answer::passing::Refusal;
 use crate::contract::{AttemptCause, EndCause, EndedBy};
 use crate::net::SendError;
-use crate::routing::{PeerProblem, Redirects, TrunkConfig};
+use crate::routing::{NETWORK_BLOCKED, PeerProblem, Redirects, TrunkConfig};
 use crate::sip::{HeaderName, Message, StartLine, reason_phrase};
 
 /// The longest explanation of a refusal that a CDR keeps.
@@ -30,7 +30,23 @@ pub(super) fn explanation(message: &Message) -> Option<Box<str>> {
 
 impl Failure {
     pub(super) fn answered(status: u16, message: &Message) -> Failure {
-        Failure::new(status, Some(message.clone()), None)
+        let failure = Failure::new(status, Some(message.clone()), None);
+        // This fixed phrase reveals nothing about the target's network, and the caller needs it to
+        // recognise the block (ATIS-1000099).
+        let is_block = matches!(
+            message.start_line(),
+            StartLine::Response { reason, .. } if reason.trim().eq_ignore_ascii_case(NETWORK_BLOCKED)
+        );
+        if status == 603 && is_block {
+            Failure { reason: NETWORK_BLOCKED, ..failure }
+        } else {
+            failure
+        }
+    }
+
+    /// Whether a network has blocked the call with 603+. No other target may be tried then.
+    pub(super) fn is_network_block(&self) -> bool {
+        self.reason == NETWORK_BLOCKED
     }
 
     /// The table of transactions is full.
@@ -151,7 +167,7 @@ pub(super) fn keep_best(best: &mut Option<Failure>, new: Failure) {
         (_, Some(_)) => 4,
     };
     match best {
-        Some(old) if rank(old) <= rank(&new) => {}
+        Some(old) if rank(old) <= rank(&new) && !new.is_network_block() => {}
         _ => *best = Some(new),
     }
 }

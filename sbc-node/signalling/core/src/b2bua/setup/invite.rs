@@ -381,6 +381,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         skipped_trunks: accepted.plan.skipped.as_slice().into(),
         user: a.user.as_ref().map(Into::into),
         fields: candidate.fields.clone(),
+        identity: candidate.cdr_identity(),
         ..Billing::default()
     };
     if let CallService::Brief(briefing) = &service {

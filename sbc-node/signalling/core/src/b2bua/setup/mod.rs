@@ -2,9 +2,9 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `briefing.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `screening.rs`, `briefing.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs`, `lines.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs`, `signing_service.rs`, `lines.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `one_dialog.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
@@ -43,8 +43,10 @@ pub(crate) mod redirect_server;
 mod replacing;
 mod ringing;
 mod roaming;
+mod screening;
 mod script;
 pub(crate) mod signature;
+mod signing_service;
 pub(crate) mod targets;
 pub(crate) mod users;
 pub(crate) mod verstat;

@@ -8,7 +8,7 @@ use sbc_sip::lines::position;
 use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
-use super::{signature, verstat, visit};
+use super::{verstat, visit};
 use crate::b2bua::call::{Diverted, Peer, PeerPath, PeerPreconditions, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
@@ -167,7 +167,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
             out.other(name, &**value);
         }
     }
-    signature::sign(cx, &mut out, invite);
+    invite.signatures.write(cx, &mut out);
     verstat::attest(&mut out, invite.attestation);
     refer_to::write_replaces(&mut out, replaced, &to.trunk);
     body::finish(out, offer)

@@ -1,5 +1,6 @@
 //! The parts of our INVITE to a target.
 
+use super::signature::Signatures;
 use crate::b2bua::call::{Diverted, PeerPath};
 use crate::charging_vector::ChargingVector;
 use crate::contract::Replaced;
@@ -27,6 +28,7 @@ pub(crate) struct Invite<'a> {
     pub(crate) context: &'a [ContextHeader],
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
+    pub(crate) signatures: &'a Signatures,
     pub(crate) vector: Option<&'a ChargingVector>,
     pub(crate) offer: Option<&'a [u8]>,
     pub(crate) preconditions: crate::b2bua::call::PeerPreconditions,

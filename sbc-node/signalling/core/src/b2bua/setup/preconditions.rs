@@ -86,6 +86,7 @@ impl Attempt {
             preconditions: self.preconditions,
             stand_in: self.stand_in.take(),
             ring_until: self.ring_until,
+            signing: std::mem::take(&mut self.signing),
             ..Attempt::default()
         }
     }

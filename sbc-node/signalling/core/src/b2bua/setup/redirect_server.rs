@@ -16,19 +16,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::invite::{Accepted, NewCall};
-use super::signature::{self, Passports};
+use super::signature::{self, CallerClaims, Passports};
 use crate::b2bua::env::{Candidate, Cx, InboundRequest, Refuse};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal::cdr_without_call;
 use crate::b2bua::message::{identity, refer_to, secure};
 use crate::consult::Findings;
 use crate::contract::{Cdr, CdrContact, Destination, EndCause, EndedBy, Event};
 use crate::net::{Host, Transport};
+use crate::passport::Signature;
 use crate::routing::{
     Field, HeaderPolicy, Hop, Numbers, Plan, Redirect, RedirectWith, TrunkConfig, translate_number,
 };
 use crate::sip::value::Date;
 use crate::sip::{HeaderName, Message, Scheme, UriRef, bare_user, push_escaped};
-use crate::stir::canonical;
+use crate::stir::{canonical, origid};
 
 const STATUS: u16 = 302;
 /// The `q` of the Contacts, best first. Further targets are left out.
@@ -57,7 +59,7 @@ pub(crate) fn answer(cx: &mut Cx<'_>, new: NewCall, redirect: &Redirect) {
             let received =
                 InboundRequest { message: candidate.received.clone(), ..candidate.request };
             cx.answer(&received.incoming(), STATUS, data);
-            record(cx, &candidate, &accepted, response.contacts);
+            record(cx, &candidate, &accepted, response);
         }
         Err(refuse) => candidate.refuse(cx, refuse),
     }
@@ -65,7 +67,8 @@ pub(crate) fn answer(cx: &mut Cx<'_>, new: NewCall, redirect: &Redirect) {
     accepted.drop_it(cx);
 }
 
-fn record(cx: &mut Cx<'_>, candidate: &Candidate, accepted: &Accepted, contacts: Vec<Contact>) {
+fn record(cx: &mut Cx<'_>, candidate: &Candidate, accepted: &Accepted, response: Response) {
+    let Response { contacts, signature, .. } = response;
     let flow = &candidate.request.flow;
     let received = &candidate.received;
     let trunk = candidate.sender.trunk.name().clone();
@@ -81,6 +84,10 @@ fn record(cx: &mut Cx<'_>, candidate: &Candidate, accepted: &Accepted, contacts:
     billing.number = contacts.first().map_or("", |contact| &contact.number).into();
     billing.user = accepted.originator.user().map(Into::into);
     billing.fields = candidate.fields.clone();
+    billing.identity = candidate.cdr_identity();
+    if signature.is_some() {
+        billing.identity.get_or_insert_default().sent = signature;
+    }
     let named = |Contact { trunk, uri, .. }| CdrContact { trunk, uri };
     billing.contacts = contacts.into_iter().map(named).collect();
     cx.event(Event::Cdr(Box::new(cdr)));
@@ -94,6 +101,8 @@ struct Response {
     identities: Passports,
     /// Whether there is a PASSporT, here or in a Contact.
     is_signed: bool,
+    /// The first of them that is about the caller, for the CDR.
+    signature: Option<Signature>,
 }
 
 impl Response {
@@ -111,6 +120,8 @@ impl Response {
             source,
             uri: message.request_uri().map_err(|_| Refuse::new(400, ""))?,
             findings: &candidate.findings,
+            originator: &accepted.originator,
+            origid: origid(candidate.id.0, cx.unix_ms()),
             with: redirect.with,
             // The caller writes the next INVITE, so the PASSporT names the number that it has sent.
             caller: numbers.pai.as_deref().and_then(canonical).or_else(|| canonical(&numbers.from)),
@@ -163,6 +174,8 @@ struct RedirectedCall<'a> {
     uri: UriRef<'a>,
     source: &'a TrunkConfig,
     findings: &'a Findings,
+    originator: &'a Originator,
+    origid: String,
     with: RedirectWith,
     /// The caller's number in canonical form; `None` if it has none to sign.
     caller: Option<String>,
@@ -174,8 +187,12 @@ impl RedirectedCall<'_> {
         let is_usable = |hop: &&Hop| !sips || hop.peer().transport.is_none_or(|t| t.is_secure());
         // A PASSporT is not encrypted, so it is for trunks that may see the caller (RFC 3323 §4.1).
         let may_see = |hop: &Hop| identity::shown_name(self.message, &hop.trunk.config).is_some();
-        let mut response =
-            Response { contacts: Vec::new(), identities: Passports::new(), is_signed: false };
+        let mut response = Response {
+            contacts: Vec::new(),
+            identities: Passports::new(),
+            is_signed: false,
+            signature: None,
+        };
         let signs_all = self.with.identity && plan.targets.iter().filter(is_usable).all(may_see);
         let mut q_values = Q_VALUES.into_iter();
         for hop in plan.targets.iter().filter(is_usable) {
@@ -193,6 +210,9 @@ impl RedirectedCall<'_> {
                 passports = self.sign(cx, &hop.numbers, hop.plain.as_deref());
             }
             response.is_signed |= !passports.is_empty();
+            if response.signature.is_none() {
+                response.signature = Signature::of_caller(passports.iter().map(String::as_str));
+            }
             let chosen = hop.chosen.iter().flat_map(|chosen| &chosen.headers);
             let chosen = chosen.filter(|(name, _)| HeaderPolicy::may_name(name));
             let chosen = chosen.map(|(name, value)| (&**name, &**value));
@@ -248,11 +268,12 @@ impl RedirectedCall<'_> {
         let in_uri = self.with.contact_identity && self.uri.is_sip();
         let headers = uri_headers(identities(if in_uri { passports.as_slice() } else { &[] }));
         let is_signed = !passports.is_empty();
+        let signature = Signature::of_caller(passports.iter().map(String::as_str));
         if in_uri && !self.with.identity {
             passports.clear();
         }
         let contact = Contact { trunk: None, number, uri, headers, q: Q_VALUES[0] };
-        Response { contacts: vec![contact], identities: passports, is_signed }
+        Response { contacts: vec![contact], identities: passports, is_signed, signature }
     }
 
     /// The called number in the caller's own spelling. If the script or the route has changed it, it
@@ -298,9 +319,15 @@ impl RedirectedCall<'_> {
         if self.source.headers.accepts(HeaderName::Identity) {
             theirs.extend(self.message.lines(HeaderName::Identity));
         }
-        let way = signature::way(self.message, numbers, plain, &[]);
-        let unix_s = cx.unix_ms() / 1_000;
-        signature::passports(signer, unix_s, self.source.attestation, caller.clone(), way, &theirs)
+        let owns = || cx.env.routing.table().owns_number(self.source, &format!("+{caller}"));
+        let claims = CallerClaims {
+            attestation: self.source.attestation.level(owns),
+            caller: caller.clone(),
+            way: signature::way(self.message, numbers, plain, &[]),
+            origid: self.origid.clone(),
+        };
+        let customer = signature::customer(cx, self.originator);
+        signature::passports(signer, customer, cx.unix_ms() / 1_000, claims, &theirs)
     }
 }
 

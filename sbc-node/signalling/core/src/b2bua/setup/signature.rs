@@ -8,71 +8,179 @@
 
 use smallvec::SmallVec;
 
-use super::parts::Invite;
-use crate::b2bua::call::Diverted;
+use crate::b2bua::call::{CallAccount, Diverted, Leg, Redirections, Referred, Search};
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::originator::{Originator, public_number_of};
+use crate::b2bua::message::gate::Gate;
 use crate::b2bua::message::{hide, identity};
-use crate::routing::{HeaderPolicy, Numbers};
+use crate::call_id::CallId;
+use crate::passport::Signature;
+use crate::routing::{Hop, Numbers, TrunkConfig};
 use crate::sip::value::{Date, FromValue};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef};
-use crate::stir::{Attestation, Signer, Statement, canonical, global};
+use crate::stir::{
+    Attestation, Customer, Signer, Statement, canonical, global, may_be_global, origid,
+};
 
 /// Numbers of fewer digits are short forms that only the dialled network knows.
 const GLOBAL_MIN: usize = 8;
 
-/// Adds our PASSporTs to an INVITE, if the target's trunk wants them. Identity headers that came
-/// with the call and may cross are kept. If they include the caller's PASSporT, we add only `div`
-/// PASSporTs (RFC 8946 §4).
-pub(super) fn sign(cx: &Cx<'_>, out: &mut Builder, invite: &Invite<'_>) {
-    let unix_s = cx.unix_ms() / 1_000;
-    let theirs = crossing(invite);
-    let signer = cx.env.config.signer.as_deref();
-    let signer = signer.filter(|_| invite.to.trunk.config.signed);
-    let signed = signer.is_some_and(|signer| state(out, signer, unix_s, invite, &theirs));
-    // RFC 8224 §6.1: Date carries the time of the signature too.
-    if signed || (!theirs.is_empty() && !invite.message.has(HeaderName::Date)) {
-        out.remove(HeaderName::Date).header(HeaderName::Date, Date(unix_s));
+/// A call on its way to one target, as far as its signatures depend on it.
+pub(super) struct SignedCall<'a> {
+    message: &'a Message,
+    /// The trunk whose attestation applies.
+    from: &'a TrunkConfig,
+    to: &'a Hop,
+    a: &'a Leg,
+    redirections: &'a Redirections,
+    id: CallId,
+    started_ms: u64,
+}
+
+/// The claims about a caller that we sign, or that a signing service signs for us.
+pub(super) struct CallerClaims {
+    pub(super) attestation: Attestation,
+    pub(super) caller: String,
+    /// See [`way`].
+    pub(super) way: SmallVec<[String; 2]>,
+    pub(super) origid: String,
+}
+
+/// The signatures of one INVITE.
+#[derive(Default)]
+pub(crate) struct Signatures {
+    /// Those that we add to the ones that cross.
+    added: Passports,
+    needs_date: bool,
+    /// The caller's PASSporT among all of them, for the CDR.
+    pub(super) of_caller: Option<Signature>,
+}
+
+impl Signatures {
+    pub(super) fn write(&self, cx: &Cx<'_>, out: &mut Builder) {
+        for passport in &self.added {
+            out.header(HeaderName::Identity, passport);
+        }
+        // RFC 8224 §6.1: Date carries the time of the signature too.
+        if self.needs_date {
+            out.remove(HeaderName::Date).header(HeaderName::Date, Date(cx.unix_ms() / 1_000));
+        }
     }
 }
 
-/// Writes an Identity header for each missing PASSporT. Returns whether it wrote any.
-fn state(
-    out: &mut Builder,
-    signer: &dyn Signer,
-    unix_s: u64,
-    invite: &Invite<'_>,
-    theirs: &[&str],
-) -> bool {
-    // A PASSporT is not encrypted, so it contains only the caller number that this trunk may see
-    // (RFC 3323 §4.1).
-    let Some(own) = caller(invite) else { return false };
-    let hop = invite.to;
-    let way = way(invite.message, &hop.numbers, hop.plain.as_deref(), invite.diverted);
-    let passports = passports(signer, unix_s, invite.from.attestation, own, way, theirs);
-    for passport in &passports {
-        out.header(HeaderName::Identity, passport);
+impl<'a> SignedCall<'a> {
+    pub(super) fn new(
+        account: &CallAccount<'a>,
+        search: &'a Search,
+        referred: Option<&'a Referred>,
+        to: &'a Hop,
+    ) -> Self {
+        SignedCall {
+            message: &search.invite,
+            from: &referred.map_or(&account.a.trunk, |referred| &referred.trunk).config,
+            to,
+            a: account.a,
+            redirections: &search.redirections,
+            id: account.key.id,
+            started_ms: account.facts.started_ms(),
+        }
     }
-    !passports.is_empty()
+
+    /// The signatures for the target. `obtained` are those of a signing service; without them we sign, if
+    /// the target's trunk wants it. Identity headers that came with the call and may cross are kept. If
+    /// they include the caller's PASSporT, we add only `div` PASSporTs (RFC 8946 §4).
+    pub(super) fn signatures(&self, cx: &Cx<'_>, obtained: &[String]) -> Signatures {
+        let is_signed = self.to.trunk.config.signed;
+        if !is_signed && !self.message.has(HeaderName::Identity) {
+            return Signatures::default();
+        }
+        let theirs = self.crossing();
+        let mut added: Passports = obtained.iter().cloned().collect();
+        if is_signed
+            && added.is_empty()
+            && let Some(signer) = cx.env.config.signer.as_deref()
+            && let Some(claims) = self.claims(cx)
+        {
+            let by = Originator::of_call(
+                cx,
+                self.a,
+                self.redirections,
+                self.redirections.forwarder.as_ref(),
+            );
+            added = passports(signer, customer(cx, &by), cx.unix_ms() / 1_000, claims, &theirs);
+        }
+        let lacks_date = !theirs.is_empty() && !self.message.has(HeaderName::Date);
+        let all = added.iter().map(String::as_str).chain(theirs.iter().copied());
+        let of_caller = Signature::of_caller(all);
+        Signatures { needs_date: lacks_date || !added.is_empty(), added, of_caller }
+    }
+
+    /// The claims that a signing service has to sign; `None` if the call is signed already, or cannot be.
+    pub(super) fn unsigned_claims(&self, cx: &Cx<'_>) -> Option<CallerClaims> {
+        if Signature::of_caller(self.crossing()).is_some() {
+            return None;
+        }
+        self.claims(cx).filter(|claims| may_be_global(&claims.caller))
+    }
+
+    fn claims(&self, cx: &Cx<'_>) -> Option<CallerClaims> {
+        // A PASSporT is not encrypted, so it contains only the caller number that this trunk may see
+        // (RFC 3323 §4.1).
+        let caller = caller(self)?;
+        let diverted = &self.redirections.diverted;
+        Some(CallerClaims {
+            attestation: self.from.attestation.level(|| self.owns(cx, &caller)),
+            way: way(self.message, &self.to.numbers, self.to.plain.as_deref(), diverted),
+            origid: origid(self.id.0, self.started_ms),
+            caller,
+        })
+    }
+
+    /// Whether a canonical number belongs to the caller, or to the user that has sent the call on.
+    fn owns(&self, cx: &Cx<'_>, number: &str) -> bool {
+        let forwarder = self.redirections.forwarder.as_ref().and_then(|by| by.user.as_ref());
+        let of_forwarder = forwarder.and_then(|user| canonical(&public_number_of(cx, user)?));
+        let caller = Originator::of_call(cx, self.a, self.redirections, None);
+        of_forwarder.as_deref() == Some(number)
+            || caller.is_users_number(number)
+            || cx.env.routing.table().owns_number(self.from, &format!("+{number}"))
+    }
+
+    /// The Identity headers of the caller's side that cross.
+    fn crossing(&self) -> SmallVec<[&'a str; 2]> {
+        let gate = Gate::new(self.message, self.from, &self.to.trunk.config, false);
+        let gate = Gate { is_apart: self.to.numbers.is_apart, ..gate };
+        let headers = self.message.headers_named(HeaderName::Identity);
+        headers.filter(|header| gate.passes(header)).map(|header| header.value).collect()
+    }
+}
+
+/// The names by which the key for the calls of a party is chosen.
+pub(super) fn customer<'o>(cx: &Cx<'_>, by: &'o Originator) -> Customer<'o> {
+    let trunk = &by.trunk().config;
+    Customer { trunk: &trunk.name, class: trunk.class.as_deref(), tenant: by.scope(cx) }
 }
 
 /// Values of Identity headers.
 pub(super) type Passports = SmallVec<[String; 1]>;
 
-/// Signs what `theirs` leave unsaid about a call of the number `own` along `way`.
+/// Signs those of the claims that `theirs` leave unsaid.
 pub(super) fn passports(
     signer: &dyn Signer,
+    customer: Customer<'_>,
     unix_s: u64,
-    attestation: Attestation,
-    own: String,
-    mut way: SmallVec<[String; 2]>,
+    claims: CallerClaims,
     theirs: &[&str],
 ) -> Passports {
+    let CallerClaims { attestation, caller: own, mut way, origid } = claims;
     let mut passports = Passports::new();
     let caller = match signer.traced(theirs) {
+        None if !may_be_global(&own) => return passports,
         None => {
             let Some(called) = way.first() else { return passports };
-            let statement = Statement::Caller { attestation, caller: &own, called };
-            passports.extend(signer.sign(unix_s, &statement));
+            let statement =
+                Statement::Caller { attestation, caller: &own, called, origid: &origid };
+            passports.extend(signer.sign(customer, unix_s, &statement));
             own
         }
         Some(traced) => {
@@ -87,30 +195,15 @@ pub(super) fn passports(
     };
     for (from, called) in way.iter().zip(way.iter().skip(1)) {
         let statement = Statement::Diverted { caller: &caller, from, called };
-        passports.extend(signer.sign(unix_s, &statement));
+        passports.extend(signer.sign(customer, unix_s, &statement));
     }
     passports
 }
 
-/// The Identity headers of the caller's side that cross.
-fn crossing<'m>(invite: &Invite<'m>) -> SmallVec<[&'m str; 2]> {
-    let config = &invite.to.trunk.config;
-    if !invite.message.has(HeaderName::Identity)
-        || identity::shown_name(invite.message, config).is_none()
-    {
-        return SmallVec::new();
-    }
-    let headers = invite.message.headers_named(HeaderName::Identity);
-    let crosses = |name| {
-        HeaderPolicy::crosses(&invite.from.headers, &config.headers, HeaderName::Identity, name)
-    };
-    headers.filter(|header| crosses(header.name)).map(|header| header.value).collect()
-}
-
 /// The global number of the caller as the target sees it: in P-Asserted-Identity or else in From.
-fn caller(invite: &Invite<'_>) -> Option<String> {
-    let message = invite.message;
-    let hop = invite.to;
+fn caller(call: &SignedCall<'_>) -> Option<String> {
+    let message = call.message;
+    let hop = call.to;
     let config = &hop.trunk.config;
     let chosen = hop.chosen.iter().flat_map(|chosen| &chosen.headers);
     let mut written = config.headers.set.iter().chain(chosen).filter(|(name, _)| {
@@ -122,7 +215,7 @@ fn caller(invite: &Invite<'_>) -> Option<String> {
     identity::shown_name(message, config)?;
     let numbers = &hop.numbers;
     let asserted = numbers.pai.as_deref();
-    let shown = asserted.filter(|_| hide::asserts(message, invite.from, config));
+    let shown = asserted.filter(|_| hide::asserts(message, call.from, config));
     let plain = hop.plain.as_deref();
     let known = [
         message.values(HeaderName::PAssertedIdentity).next().and_then(user_of),

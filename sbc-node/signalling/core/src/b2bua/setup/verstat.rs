@@ -29,14 +29,19 @@ pub(super) fn distrust(cx: &Cx<'_>, trunk: &Trunk, message: &mut Message) {
         return;
     }
     let mut draft = Draft::renaming(message);
+    erase(&mut draft);
+    if let Some(changed) = draft.changed() {
+        *message = changed;
+    }
+}
+
+/// Removes `verstat` and the attestation headers.
+pub(super) fn erase(draft: &mut Draft) {
     for name in NAMES {
         draft.set_number_param(name, VERSTAT, |_| None);
     }
     for name in ATTESTATION {
         draft.remove(name);
-    }
-    if let Some(changed) = draft.changed() {
-        *message = changed;
     }
 }
 

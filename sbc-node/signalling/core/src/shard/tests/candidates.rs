@@ -47,6 +47,7 @@ fn what_services_find_out_reaches_the_other_side_and_not_the_caller() {
         is_portability_known: true,
         uri: None,
         identity: Some(identity),
+        answers: Vec::new(),
     };
     reply(&mut w, id, Reply::Screened(findings));
     let invite = w.expect(Who::B, "INVITE");

@@ -3,14 +3,18 @@
 
 use std::sync::Arc;
 
+use data_encoding::BASE64URL_NOPAD;
 use regex::Regex;
 
 use super::basic::*;
+use super::hoster::{A100, A102, Cause, Hoster, hoster};
 use super::world::*;
-use crate::routing::{Field, Translation};
+use crate::contract::{AdoptMode, Input};
+use crate::passport::Signature;
+use crate::routing::{Assignment, Field, Translation};
 use crate::sip::value::{Date, FromValue};
 use crate::sip::{HeaderName, Message};
-use crate::stir::{Attestation, Signer, Statement, Traced};
+use crate::stir::{Attestation, AttestationPolicy, Customer, Signer, Statement, Traced};
 
 /// A signer that writes the claims as plain text: `A 4989555 4930123`, `div 4989555 4930123
 /// 4940777`.
@@ -18,10 +22,10 @@ use crate::stir::{Attestation, Signer, Statement, Traced};
 struct Plain;
 
 impl Signer for Plain {
-    fn sign(&self, unix_s: u64, statement: &Statement<'_>) -> Option<String> {
+    fn sign(&self, _: Customer<'_>, unix_s: u64, statement: &Statement<'_>) -> Option<String> {
         assert_eq!(unix_s, 1_000);
         Some(match statement {
-            Statement::Caller { attestation, caller, called } => {
+            Statement::Caller { attestation, caller, called, .. } => {
                 format!("{} {caller} {called}", attestation.letter())
             }
             Statement::Diverted { caller, from, called } => format!("div {caller} {from} {called}"),
@@ -39,7 +43,8 @@ impl Signer for Plain {
 pub(super) fn signing() -> Settings {
     let mut settings = Settings::new();
     settings.signer = Some(Arc::new(Plain));
-    (settings.pbx.trusted, settings.pbx.attestation) = (true, Attestation::Full);
+    settings.pbx.trusted = true;
+    settings.pbx.attestation = AttestationPolicy::Fixed(Attestation::Full);
     settings.one.signed = true;
     settings
 }
@@ -53,7 +58,7 @@ fn sent(settings: Settings, headers: &str, change: impl Fn(String) -> String) ->
     (w, invite)
 }
 
-fn identities(invite: &Message) -> Vec<&str> {
+pub(super) fn identities(invite: &Message) -> Vec<&str> {
     invite.lines(HeaderName::Identity).collect()
 }
 
@@ -185,4 +190,137 @@ fn rfc8946_a_diversion_by_the_target_itself_is_signed() {
     let invite = w.expect(Who::C, "INVITE");
     let chain = ["A 4989555 4930123456", "div 4989555 4930123456 4940777888"];
     assert_eq!(identities(&invite), chain);
+}
+
+/// An Identity value with a PASSporT that can be read, though not verified.
+pub(super) fn token(attestation: char, origid: &str, url: &str) -> String {
+    let header = format!(r#"{{"alg":"ES256","ppt":"shaken","typ":"passport","x5u":"{url}"}}"#);
+    let numbers = r#""dest":{"tn":["4930123"]},"iat":1000,"orig":{"tn":"4989555"}"#;
+    let payload = format!(r#"{{"attest":"{attestation}",{numbers},"origid":"{origid}"}}"#);
+    let parts = [header, payload].map(|part| BASE64URL_NOPAD.encode(part.as_bytes()));
+    format!("{}.AA;info=<{url}>;alg=ES256;ppt=shaken", parts.join("."))
+}
+
+/// Writes such PASSporTs. Their URL names the customer whose key would sign.
+#[derive(Debug)]
+struct Readable;
+
+impl Signer for Readable {
+    fn sign(&self, customer: Customer<'_>, _: u64, statement: &Statement<'_>) -> Option<String> {
+        let Statement::Caller { attestation, origid, .. } = statement else { return None };
+        Some(token(attestation.letter(), origid, customer.tenant.unwrap_or(customer.trunk)))
+    }
+
+    fn traced(&self, _: &[&str]) -> Option<Traced> {
+        None
+    }
+}
+
+fn signature_in(invite: &Message) -> Signature {
+    Signature::of_caller(identities(invite)).unwrap()
+}
+
+#[test]
+fn rfc8224_6_2_a_signature_crosses_in_transit_unless_the_caller_is_withheld_from_the_target() {
+    let theirs = "A 4989555 4930123";
+    // Whether the source is trusted, whether the target is trusted and signed, and the caller's wish.
+    for (trunks, privacy, expected) in [
+        ([true, true, false], "", theirs),
+        ([true, true, true], "", theirs),
+        ([false, false, true], "", theirs),
+        ([true, true, false], "Privacy: id\n", theirs),
+        ([true, false, true], "Privacy: id\n", ""),
+        ([true, false, false], "", ""),
+        ([false, true, false], "", ""),
+    ] {
+        let mut settings = signing();
+        settings.pbx.attestation = AttestationPolicy::GATEWAY;
+        [settings.pbx.trusted, settings.one.trusted, settings.one.signed] = trunks;
+        let (_, invite) = sent(settings, &format!("Identity: {theirs}\n{privacy}"), |text| text);
+        assert_eq!(identities(&invite).join(","), expected, "{trunks:?} {privacy}");
+    }
+}
+
+#[test]
+fn a_number_that_cannot_be_global_is_not_signed() {
+    for number in ["911", "089555123", "*67555123", "+4989555123456789"] {
+        let (_, invite) = sent(signing(), "", |text| text.replace("+4989555", number));
+        assert!(!invite.has(HeaderName::Identity) && !invite.has(HeaderName::Date), "{number}");
+    }
+}
+
+#[test]
+fn attestation_by_ownership_gives_an_a_only_for_a_number_of_the_trunk() {
+    let diversion = "Diversion: <sip:+4989555@x>\n";
+    for (caller, headers, expected) in [
+        ("+4989555", "", 'A'),
+        ("+49897771", "", 'A'),
+        ("+49898881", "", 'B'),
+        ("+4940123456", "", 'B'),
+        // Anybody can claim to forward a call.
+        ("+4940123456", diversion, 'B'),
+    ] {
+        let mut settings = signing();
+        settings.pbx.attestation = AttestationPolicy::ByOwnership;
+        settings.pbx.callers = Some(Arc::new(["+4989555".parse().unwrap()].into_iter().collect()));
+        let mut w = settings.begin();
+        for (block, to) in [("+4989777*", "pbx"), ("+4989888*", "two")] {
+            let row = Assignment { to: to.into(), fallback: None };
+            w.core.routing().table().rows().numbers.set(block.parse().unwrap(), row).unwrap();
+        }
+        let invite = invite_text(&mut w, &format!("{headers}{}", sdp(SDP_A)));
+        w.says(Who::A, &invite.replacen("+4989555", caller, 1));
+        let invite = w.expect(Who::B, "INVITE");
+        assert!(identities(&invite)[0].starts_with(expected), "{caller} {headers}");
+    }
+}
+
+#[test]
+fn the_call_of_a_user_is_signed_for_its_tenant_with_an_a_for_its_caller_id() {
+    let begin = || {
+        let mut settings = hoster();
+        settings.signer = Some(Arc::new(Readable));
+        settings.pbx.signed = true;
+        settings.one.attestation = AttestationPolicy::ByOwnership;
+        Hoster::begin(settings)
+    };
+    let mut h = begin();
+    A100.calls(&mut h.w, "sip:+4989777@a.example");
+    let signature = signature_in(&h.carrier_got().unwrap());
+    assert_eq!((signature.attestation, &*signature.certificate), (Some('A'), "a.example"));
+    // A forwarded call is signed with the key of the tenant that sends it out.
+    let mut h = begin();
+    h.causes(A100, Cause::Forward, "sip:+4989777@a.example");
+    assert_eq!(&*signature_in(&h.carrier_got().unwrap()).certificate, "a.example");
+    // An extension without a caller ID is not a number of the public network.
+    let mut h = begin();
+    A102.calls(&mut h.w, "sip:+4989777@a.example");
+    assert!(!h.carrier_got().unwrap().has(HeaderName::Identity));
+}
+
+#[test]
+fn the_cdr_has_both_signatures_with_the_origid_of_all_targets_also_after_a_takeover() {
+    let settings = |seed| {
+        let mut settings = Settings { seed, signer: Some(Arc::new(Readable)), ..signing() };
+        settings.two.signed = true;
+        settings
+    };
+    let theirs = format!("Identity: {}\n", token('B', "theirs", "other"));
+    let (mut w, first) = sent(settings(1), &theirs, |text| text);
+    w.answer(Who::B, &first, 503, "b", "");
+    let second = w.expect(Who::C, "INVITE");
+    let ours = signature_in(&second);
+    assert_eq!((&ours, &*ours.certificate), (&signature_in(&first), "pbx"));
+    w.answer(Who::C, &second, 200, "c", &sdp(SDP_B));
+    let ok = w.expect(Who::A, "200");
+    a_acks(&mut w, &ok);
+    let record = Box::new(w.records.last().unwrap().clone());
+    let mut heir = settings(2).begin();
+    heir.input(Input::Adopt { record, mode: AdoptMode::Address });
+    let bye = a_request(&mut heir, &ok, "BYE", 102, "");
+    heir.says(Who::A, &bye);
+    heir.ms(70_000);
+    let identity = heir.cdrs[0].billing.identity.clone().unwrap();
+    assert_eq!(identity.received.unwrap().origid.as_deref(), Some("theirs"));
+    assert_eq!(identity.sent, Some(ours));
 }

@@ -44,7 +44,9 @@ columns! {
     Fraud,
     /// The owner has no credit for the number.
     Credit,
-    /// An emergency number is reached despite a full limit, a fraud profile and a lack of credit.
+    /// A screening rule refuses the number that the owner presents.
+    Screening,
+    /// An emergency number is reached despite a full limit, a fraud profile, a lack of credit and screening.
     Emergency,
     /// The same despite a lock.
     LockedEmergency,
@@ -109,6 +111,9 @@ enum Reason {
     ReturnPath,
     /// No INVITE leaves, and the call stays that of its caller.
     CallerPays,
+    /// No new INVITE comes in. The call presents a caller that was screened when it came, or the caller ID
+    /// that the operator has configured.
+    NoNewCaller,
 }
 
 struct Row {
@@ -181,6 +186,7 @@ const OF_CALLS: &[Rule] = {
         TenantLimit,
         NumberLimit,
         Fraud,
+        Screening,
         RingTimeout,
         MaxDuration,
         MediaTimeout,
@@ -202,41 +208,65 @@ rows! {
         (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
         (NotForEmergencies, EMERGENCIES),
     ];
-    ClickToDial => User, click_to_dial, [];
-    Connect => User, connect, [];
-    Forward => User, forward, [(SettingsStay, &[Lock])];
+    ClickToDial => User, click_to_dial, [(NoNewCaller, &[Screening])];
+    Connect => User, connect, [(NoNewCaller, &[Screening])];
+    Forward => User, forward, [(SettingsStay, &[Lock]), (NoNewCaller, &[Screening])];
     ForwardingCode => User, forwarding_code, [
         (NoCall, OF_CALLS),
         (NoCall, &[Script, TrunkLimit, Credit, OwnExtension]),
         (NotForEmergencies, EMERGENCIES),
     ];
-    PhoneRedirect => User, phone_redirect, [];
+    PhoneRedirect => User, phone_redirect, [(NoNewCaller, &[Screening])];
     ServerRedirect => User, server_redirect, [
         (CallGoesOn, &[Lock, Removal, Script, Application]),
         (CountedAlready, OWN_LIMITS),
+        (NoNewCaller, &[Screening]),
     ];
     Reroute => User, reroute, [
         (CallGoesOn, &[Lock, Removal]),
         (CountedAlready, OWN_LIMITS),
         (ScriptDecides, &[TenantBarring, UserBarring, Script, Application]),
+        (NoNewCaller, &[Screening]),
     ];
     NumberFallback => Gateway, number_fallback, [
         (TrunkPays, OF_USERS),
         (TrunkPays, &[Script, Application]),
         (NoTenant, &[TenantBarring, Lock, Removal, OwnExtension]),
+        (NoNewCaller, &[Screening]),
     ];
-    Member => Service, member, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
-    GroupFallback => Service, group_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
-    Offer => Service, offer, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
-    QueueFallback => Service, queue_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
-    Callback => Service, callback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
-    Transfer => User, transfer, [];
-    TransferByApi => User, transfer_by_api, [];
+    Member => Service, member, [
+        (NoLogin, &[Lock]),
+        (ManyCallers, &[EachUserLimit]),
+        (NoNewCaller, &[Screening]),
+    ];
+    GroupFallback => Service, group_fallback, [
+        (NoLogin, &[Lock]),
+        (ManyCallers, &[EachUserLimit]),
+        (NoNewCaller, &[Screening]),
+    ];
+    Offer => Service, offer, [
+        (NoLogin, &[Lock]),
+        (ManyCallers, &[EachUserLimit]),
+        (NoNewCaller, &[Screening]),
+    ];
+    QueueFallback => Service, queue_fallback, [
+        (NoLogin, &[Lock]),
+        (ManyCallers, &[EachUserLimit]),
+        (NoNewCaller, &[Screening]),
+    ];
+    Callback => Service, callback, [
+        (NoLogin, &[Lock]),
+        (ManyCallers, &[EachUserLimit]),
+        (NoNewCaller, &[Screening]),
+    ];
+    Transfer => User, transfer, [(NoNewCaller, &[Screening])];
+    TransferByApi => User, transfer_by_api, [(NoNewCaller, &[Screening])];
     TrunkTransfer => Carrier, trunk_transfer, [
         (TrunkPays, OF_USERS),
         (TrunkPays, &[Script, Application, Lock, Removal]),
+        (NoNewCaller, &[Screening]),
     ];
-    BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS)];
+    BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS), (NoNewCaller, &[Screening])];
     PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit])];
     Text => User, text, [
         (Message, OF_CALLS),
@@ -256,13 +286,17 @@ rows! {
     ];
     ---
     AttendedTransfer as Transfer => User, attended_transfer, [(NothingRings, &[RingTimeout])];
-    Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
+    Briefing as BotTransfer => User, briefing, [
+        (CountedAlready, OWN_LIMITS),
+        (NoNewCaller, &[Screening]),
+    ];
     Park as Transfer => User, park, [
         (Parked, &[Rule::UserLimit, Rule::EachUserLimit]),
         (Parked, &[Count]),
         (NothingRings, &[RingTimeout]),
         (Inside, &[TrunkLimit]),
         (NotForEmergencies, EMERGENCIES),
+        (NoNewCaller, &[Screening]),
     ];
     Retrieval as Pickup => User, retrieval, [
         (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
@@ -278,6 +312,7 @@ rows! {
         (SecondCall, OF_USERS),
         (SecondCall, &[TenantBarring, Script, Application, NumberLimit, TrunkLimit, Fraud, Credit]),
         (SecondCall, &[OwnExtension, MaxDuration, MediaTimeout, SessionTimer]),
+        (NoNewCaller, &[Screening]),
     ];
 }
 

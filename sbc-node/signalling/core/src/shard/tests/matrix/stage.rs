@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
 use super::super::centre::{Centre, Services, address};
 use super::super::hoster::*;
+use super::super::screening;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
 use super::{Rule, Scenario, row};
@@ -19,7 +20,7 @@ use crate::queues::{Queue, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::Users;
 use crate::routing::{
     CallLimits, Caller, CallerLimit, CallsBy, Claims, Permit, RouteConfig, RouteMatch, RouteTarget,
-    SessionTimerPolicy, Transfers, TrunkConfig,
+    ScreenAction, ScreenConditions, SessionTimerPolicy, Transfers, TrunkConfig,
 };
 use crate::rules::{Name, Part};
 use crate::script::{Hook, Source};
@@ -41,7 +42,7 @@ const GATEWAY_INTERFACE: InterfaceId = InterfaceId(2);
 const RING: Duration = Duration::from_secs(4);
 const DURATION: Duration = Duration::from_secs(6);
 /// The rules that an emergency call meets together.
-const OBSTACLES: [Rule; 3] = [Rule::UserLimit, Rule::Fraud, Rule::Credit];
+const OBSTACLES: [Rule; 4] = [Rule::UserLimit, Rule::Fraud, Rule::Credit, Rule::Screening];
 /// RFC 4028 §5 allows no shorter one.
 const SESSION: Duration = Duration::from_secs(90);
 const TRUNK_CALLS_MAX: u32 = 2;
@@ -76,6 +77,16 @@ impl Party {
             Party::User | Party::Service => self.subject(),
             Party::Carrier => "pbx",
             Party::Gateway => "two",
+        }
+    }
+
+    /// The number that it presents.
+    fn number(self) -> &'static str {
+        match self {
+            Party::User => "+4930111100",
+            Party::Service => "+4930111600",
+            Party::Carrier => CALLER,
+            Party::Gateway => BOT,
         }
     }
 }
@@ -185,6 +196,14 @@ impl Stage {
                 assert!(
                     guard.call_started(w.now, 1_000_000, self.owner.account(), self.to).is_none()
                 );
+            }
+            Rule::Screening => {
+                let (rule, _) = routing.table().screening().counts().next().unwrap();
+                rule.when
+                    .list
+                    .as_ref()
+                    .unwrap()
+                    .replace(screening::numbers(&[self.owner.number()]));
             }
             Rule::Lock | Rule::Removal => self.shut_out(subject, rule == Rule::Removal),
             _ => {}
@@ -425,9 +444,8 @@ impl Stage {
         use Rule::*;
         match rule {
             TenantBarring | UserBarring | Script | Application | Lock | Removal | UserLimit
-            | EachUserLimit | TenantLimit | NumberLimit | TrunkLimit | Fraud | Credit => {
-                !self.is_reached()
-            }
+            | EachUserLimit | TenantLimit | NumberLimit | TrunkLimit | Fraud | Credit
+            | Screening => !self.is_reached(),
             Emergency | LockedEmergency => self.is_reached(),
             RingTimeout if self.way == Scenario::FirstCall => {
                 let invite = self.c.responds(A100, 180);
@@ -581,6 +599,10 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
             settings.one.is_prepaid = true;
             settings.two.is_prepaid = true;
             settings.pbx.is_prepaid = owner == Party::Carrier;
+        }
+        Rule::Screening => {
+            let listed = ScreenConditions { list: Some(Arc::default()), ..Default::default() };
+            settings.screening = vec![screening::rule("dno", listed, ScreenAction::Refuse)];
         }
         Rule::SessionTimer => {
             let timer = SessionTimerPolicy { expires: SESSION, ..SessionTimerPolicy::default() };

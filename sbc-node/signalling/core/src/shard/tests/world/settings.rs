@@ -56,6 +56,7 @@ pub(in crate::shard::tests) struct Settings {
     pub(in crate::shard::tests) signer: Option<Arc<dyn crate::stir::Signer>>,
     pub(in crate::shard::tests) script: Option<Arc<dyn crate::script::Source>>,
     pub(in crate::shard::tests) admission: crate::routing::AdmissionConfig,
+    pub(in crate::shard::tests) screening: Vec<crate::routing::ScreenRule>,
     /// Routes before the usual ones.
     pub(in crate::shard::tests) routes: Vec<RouteConfig>,
     pub(in crate::shard::tests) transactions: crate::transaction::Config,
@@ -100,6 +101,7 @@ impl Settings {
             script: None,
             transactions: crate::transaction::Config::default(),
             admission: crate::routing::AdmissionConfig::default(),
+            screening: Vec::new(),
             routes: Vec::new(),
             tcp: false,
             second_port: false,
@@ -138,6 +140,7 @@ impl Settings {
             }],
             routes: self.routes.iter().cloned().chain(usual).collect(),
             admission: self.admission.clone(),
+            screening: self.screening.clone(),
             ..RoutingConfig::default()
         };
         Table::build(config, None, now).unwrap()

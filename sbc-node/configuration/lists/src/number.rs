@@ -7,7 +7,7 @@ use sbc_files::tables::{self, narrow, trim};
 use sbc_routing::routing::NumberPattern;
 
 /// The longest number of E.164.
-const DIGITS_MAX: usize = 15;
+pub(crate) const DIGITS_MAX: usize = 15;
 /// A shorter number is an extension or a service.
 const SUBSCRIBER_DIGITS_MIN: usize = 7;
 /// Fewer digits may be only the codes of a country and an area, and an exchange: `+1 212 555`.
@@ -17,18 +17,21 @@ const EXTENDED_DIGITS_MIN: usize = 10;
 
 /// A number as a cell has it.
 #[derive(Debug)]
-pub(super) struct Written {
+pub struct Written {
     /// Without marks and separators.
-    pub(super) plain: String,
+    pub plain: String,
     /// An apostrophe, a formula or a URI has kept spreadsheets from changing it.
-    pub(super) is_marked: bool,
-    pub(super) is_grouped: bool,
+    pub is_marked: bool,
+    pub is_grouped: bool,
     /// It ends like an extension, `+49 30 555100-150`, which is also a way to write a range.
-    pub(super) may_be_range: bool,
+    pub may_be_range: bool,
 }
 
 /// Removes the marks and separators of a number. The caller checks that only digits remain.
-pub(super) fn read(cell: &str) -> Result<Written, String> {
+///
+/// # Errors
+/// The cell has a range or several numbers, or a spreadsheet has damaged it.
+pub fn read(cell: &str) -> Result<Written, String> {
     let narrowed: String = cell.chars().map(narrow).collect();
     let text = unmarked(&narrowed).ok_or_else(|| several(cell))?;
     let is_marked = text.len() < trim(&narrowed).len();
@@ -54,7 +57,7 @@ pub(super) fn read(cell: &str) -> Result<Written, String> {
 }
 
 /// Whether a cell has a number, valid or damaged, and not a title.
-pub(crate) fn is_entry(cell: &str) -> bool {
+pub fn is_entry(cell: &str) -> bool {
     let start = cell.trim_start_matches(['\'', '’', '=', '"', '(', '+']);
     let is_damaged = start.starts_with(char::is_numeric) && !cell.contains(char::is_alphabetic);
     is_damaged
@@ -63,17 +66,17 @@ pub(crate) fn is_entry(cell: &str) -> bool {
 }
 
 /// Whether an export has to put an apostrophe before a number, so that an import takes it.
-pub(crate) fn needs_mark(number: &str) -> bool {
+pub fn needs_mark(number: &str) -> bool {
     is_bare(number) || is_too_long(number)
 }
 
 /// Whether a number looks as if a `+` or `0` before it were lost.
-pub(super) fn is_bare(plain: &str) -> bool {
+pub fn is_bare(plain: &str) -> bool {
     is_digits(plain) && plain.len() >= SUBSCRIBER_DIGITS_MIN && !plain.starts_with('0')
 }
 
 /// The text after the `+` or `00` of an international number.
-pub(super) fn international(number: &str) -> Option<&str> {
+pub fn international(number: &str) -> Option<&str> {
     number.strip_prefix('+').or(number.strip_prefix("00"))
 }
 
