@@ -57,7 +57,7 @@ pub(super) struct Screen {
     /// `"pass"`, `"refuse"` (403), `"withhold"`, `"replace"` (by the trunk's `caller-id`), `"block"` (603+)
     /// or `"count"`.
     then: Spanned<Action>,
-    /// Where a blocked caller can complain: an HTTPS URL, an e-mail address, a number in E.164, or one of
+    /// The contact for complaints of blocked callers: an HTTPS URL, an e-mail address, a number in E.164, or one of
     /// each. Needed by `"block"`.
     #[serde(default)]
     redress: Vec<Spanned<String>>,

@@ -13,6 +13,9 @@ const BYTES_MAX: u64 = 1 << 30;
 /// The most entries of a list, which then takes 400 MB.
 const ENTRIES_MAX: usize = 50_000_000;
 
+/// The most rows of text above the first number.
+const TITLES_MAX: usize = 20;
+
 const FORM: Form = Form {
     columns: &[&[
         "number",
@@ -56,7 +59,14 @@ fn text_of(path: &Path) -> Result<Text, String> {
 pub fn parse(text: &Text) -> (NumberSet, Faults) {
     let mut builder = NumberSetBuilder::default();
     let mut entries = 0;
+    let mut titles = 0;
     let mut faults = read_rows(text, &FORM, |row| {
+        // The table reader passes over titles only if a header follows them.
+        let is_words = !row.has_header() && row.get(0).starts_with(char::is_alphabetic);
+        if entries == 0 && titles < TITLES_MAX && is_words && !number::is_entry(row.get(0)) {
+            titles += 1;
+            return Ok(());
+        }
         if entries == ENTRIES_MAX {
             return Err(format!("a list has at most {ENTRIES_MAX} entries"));
         }
@@ -67,6 +77,9 @@ pub fn parse(text: &Text) -> (NumberSet, Faults) {
     // An empty list has a header. A file with nothing in it is a download that has failed.
     if faults.is_empty() && !text.text.lines().any(tables::is_entry) {
         faults.add(0, "the file is empty");
+    }
+    if faults.is_empty() && titles > 0 && entries == 0 {
+        faults.add(0, "the file has text, but no number");
     }
     (builder.finish(), faults)
 }
@@ -107,6 +120,7 @@ mod tests {
         for other in [
             "12025550100\r\n493012345678\r\n'+49900*\r\n12025550100\r\n",
             "\u{feff}Do not originate\n\nAdded;TN;Note\n2026-01-31;+1 (202) 555-0100;IRS\n;0049 30 12345678;\n;=\"+49900*\";\n;;\n",
+            "Do not originate\nTelefon\n+12025550100\n+493012345678\n+49900*\n",
             "# by hand\ntel:+1-202-555-0100\tIRS\n+49 (0)30 12345678\tbank\n+49 900*\tpremium\n",
         ] {
             assert_eq!(list(other).as_ref(), Ok(&expected), "{other}");
@@ -132,5 +146,6 @@ mod tests {
             assert!(faults.starts_with("line 2: ") && faults.contains(fault), "{row}: {faults}");
         }
         assert_eq!(list("\n"), Err("the file is empty".to_owned()));
+        assert_eq!(list("Not Found\n"), Err("the file has text, but no number".to_owned()));
     }
 }

@@ -48,7 +48,7 @@ impl NumberSetBuilder {
     }
 
     pub fn finish(self) -> NumberSet {
-        let block_lengths = self.blocks.iter().fold(0, |bits, block| bits | 1 << block.digits());
+        let block_lengths = self.blocks.iter().fold(0, |bits, block| bits | (1 << block.digits()));
         NumberSet { numbers: sorted(self.numbers), blocks: sorted(self.blocks), block_lengths }
     }
 }
@@ -73,7 +73,7 @@ impl NumberSet {
 
     fn has_block_of(&self, dialled: Dialled) -> bool {
         let blocks = dialled.blocks().map(|block| block.number);
-        let mut in_use = blocks.filter(|block| self.block_lengths & 1 << block.digits() != 0);
+        let mut in_use = blocks.filter(|block| self.block_lengths & (1 << block.digits()) != 0);
         in_use.any(|block| self.blocks.binary_search(&block).is_ok())
     }
 

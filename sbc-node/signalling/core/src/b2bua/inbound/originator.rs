@@ -13,7 +13,7 @@ use crate::consult::Decision;
 use crate::contract::Replaced;
 use crate::fleet::TENANT_PARAM;
 use crate::registrar::{ImsCaller, is_public_number};
-use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk};
+use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk, translate_number};
 use crate::sip::{HeaderName, Message, escape_user, unescaped};
 use crate::stir::canonical;
 use crate::user_id::UserId;
@@ -108,8 +108,10 @@ impl Originator {
         let (Some(name), Some(number)) = (&self.caller.asserted, canonical(number)) else {
             return false;
         };
+        let mut name = unescaped(name).into_owned();
+        translate_number(&self.trunk().config.translate_in, Field::Pai, &mut name);
         let mut own = self.caller.number.as_deref().into_iter().chain([name.as_str()]);
-        own.any(|own| canonical(&unescaped(own)).as_ref() == Some(&number))
+        own.any(|own| canonical(own).as_ref() == Some(&number))
     }
 
     /// The phone of an IMS core, if this party is that phone and sends its own request.
@@ -132,6 +134,11 @@ impl Originator {
     /// The tenant in which this party names users: its own, or that of the call which it transfers.
     pub(crate) fn scope(&self, cx: &Cx<'_>) -> Option<&str> {
         self.tenant(cx).or_else(|| self.owner.outsider.as_ref()?.tenant.as_deref())
+    }
+
+    /// The domain that `tenant` of a setting matches: the party's tenant, or without tenants its user's domain.
+    pub(crate) fn domain(&self, cx: &Cx<'_>) -> Option<&str> {
+        self.scope(cx).or_else(|| Some(self.user()?.domain()))
     }
 
     /// Whether a transfer by this party may put a call into a park slot.

@@ -21,8 +21,9 @@ impl Attempt {
     /// Removes the attempt's timer and dialogs from the shard's tables.
     pub(crate) fn forget(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(&mut self.timer);
-        if let Signing::Pending(request) = &mut self.signing {
-            cx.cancel(request.client.take(), Lines::default());
+        if let Signing::Pending(request) = &self.signing {
+            cx.cancel(request.client, Lines::default());
+            self.signing = Signing::Unasked;
         }
         self.forks.iter().for_each(|fork| fork.end(cx));
         if let Some(leg) = &self.leg {

@@ -29,21 +29,20 @@ fn screened_call<'c>(cx: &Cx<'_>, candidate: &'c Candidate) -> Option<ScreenedCa
         return None;
     }
     let originator = candidate.originator();
-    let mut numbers = match &candidate.sender.caller_id {
+    let owns = |number: &str| {
+        table.owns_number(&source.config, number) || originator.is_users_number(number)
+    };
+    let numbers = match &candidate.sender.caller_id {
         // Other networks see a user's caller ID, and not its extension.
         Some(number) => {
-            let is_own = table.owns_number(&source.config, number);
-            smallvec![PresentedNumber { text: number.to_string(), is_own }]
+            smallvec![PresentedNumber { text: number.to_string(), is_own: owns(number) }]
         }
-        None => table.presented_numbers(source, &candidate.named),
+        None => PresentedNumber::all_of(&candidate.named, &source.config, owns),
     };
-    for number in &mut numbers {
-        number.is_own |= originator.is_users_number(&number.text);
-    }
     let verified = candidate.findings.identity.as_ref();
     Some(ScreenedCall {
         source: &source.config,
-        tenant: originator.tenant(cx).map(Into::into),
+        tenant: originator.domain(cx).map(Into::into),
         numbers,
         verification: verified.map(|verified| (verified.verstat, verified.attestation)),
         answers: &candidate.findings.answers,

@@ -158,7 +158,7 @@ impl<'a> SignedCall<'a> {
 /// The names by which the key for the calls of a party is chosen.
 pub(super) fn customer<'o>(cx: &Cx<'_>, by: &'o Originator) -> Customer<'o> {
     let trunk = &by.trunk().config;
-    Customer { trunk: &trunk.name, class: trunk.class.as_deref(), tenant: by.scope(cx) }
+    Customer { trunk: &trunk.name, class: trunk.class.as_deref(), tenant: by.domain(cx) }
 }
 
 /// Values of Identity headers.

@@ -32,7 +32,7 @@ fn asked(settings: Settings) -> (World, Message) {
 }
 
 fn failures(w: &World) -> Option<(u64, String)> {
-    w.core.routing().table().trunk_by_name("two").unwrap().signing_counts().failures()
+    w.core.env.routing.table().trunk_by_name("two").unwrap().signing_counts().failures()
 }
 
 #[test]

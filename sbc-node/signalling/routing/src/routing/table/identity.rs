@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::Table;
 use crate::routing::request::{IDENTITIES_MAX, in_context};
 use crate::routing::screening::{PresentedNumber, Screening};
-use crate::routing::{Field, Hop, Numbers, Trunk, TrunkConfig, translate_number};
+use crate::routing::{Field, Hop, Numbers, TrunkConfig, translate_number};
 use crate::servers::Precedence;
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
@@ -36,35 +36,6 @@ impl Table {
         row.is_some_and(|(_, row)| row.to == source.name || self.leads_to(&row.to, &source.name))
     }
 
-    /// The distinct numbers in From and P-Asserted-Identity of a request that `translate-in` has not
-    /// changed yet. A caller without any presents the name `anonymous`.
-    pub fn presented_numbers(
-        &self,
-        source: &Trunk,
-        request: &Message,
-    ) -> SmallVec<[PresentedNumber; 2]> {
-        let source = &source.config;
-        let from = request.from().ok().and_then(|from| from.uri().ok());
-        let asserted = request.values(HeaderName::PAssertedIdentity).take(IDENTITIES_MAX);
-        let asserted = asserted.filter_map(uri_of).map(|uri| (Field::Pai, uri));
-        // A customer that forwards a call presents the number of its own caller.
-        let is_forwarded = diverting_uri(request)
-            .is_some_and(|uri| self.owns_number(source, &number_in(source, Field::Diversion, uri)));
-        let mut numbers = SmallVec::<[PresentedNumber; 2]>::new();
-        for (field, uri) in from.map(|uri| (Field::From, uri)).into_iter().chain(asserted) {
-            let text = number_in(source, field, uri);
-            let is_nobody = text.is_empty() || text.eq_ignore_ascii_case(NOBODY);
-            if !is_nobody && numbers.iter().all(|known| known.text != text) {
-                let is_own = is_forwarded || self.owns_number(source, &text);
-                numbers.push(PresentedNumber { text, is_own });
-            }
-        }
-        if numbers.is_empty() {
-            numbers.push(PresentedNumber { text: NOBODY.to_owned(), is_own: is_forwarded });
-        }
-        numbers
-    }
-
     /// The usable peers of a signing service, best first, for a request with these numbers.
     pub fn service_hops(&self, now: Instant, service: &str, mut numbers: Numbers) -> Vec<Hop> {
         let Some(trunk) = self.trunk_by_name(service).filter(|trunk| trunk.is_enabled()) else {
@@ -89,6 +60,36 @@ impl Table {
 
 /// The user part of a caller that withholds its number (RFC 3323 §4.1.1.3).
 const NOBODY: &str = "anonymous";
+
+impl PresentedNumber {
+    /// The distinct numbers in From and P-Asserted-Identity of a request that `translate-in` has not
+    /// changed yet. A caller without any presents the name `anonymous`.
+    pub fn all_of(
+        request: &Message,
+        source: &TrunkConfig,
+        owns: impl Fn(&str) -> bool,
+    ) -> SmallVec<[PresentedNumber; 2]> {
+        let from = request.from().ok().and_then(|from| from.uri().ok());
+        let asserted = request.values(HeaderName::PAssertedIdentity).take(IDENTITIES_MAX);
+        let asserted = asserted.filter_map(uri_of).map(|uri| (Field::Pai, uri));
+        // A customer that forwards a call presents the number of its own caller.
+        let is_forwarded = diverting_uri(request)
+            .is_some_and(|uri| owns(&number_in(source, Field::Diversion, uri)));
+        let mut numbers = SmallVec::<[PresentedNumber; 2]>::new();
+        for (field, uri) in from.map(|uri| (Field::From, uri)).into_iter().chain(asserted) {
+            let text = number_in(source, field, uri);
+            let is_nobody = text.is_empty() || text.eq_ignore_ascii_case(NOBODY);
+            if !is_nobody && numbers.iter().all(|known| known.text != text) {
+                let is_own = is_forwarded || owns(&text);
+                numbers.push(PresentedNumber { text, is_own });
+            }
+        }
+        if numbers.is_empty() {
+            numbers.push(PresentedNumber { text: NOBODY.to_owned(), is_own: is_forwarded });
+        }
+        numbers
+    }
+}
 
 fn uri_of(value: &str) -> Option<UriRef<'_>> {
     NameAddr::from_value(value).ok()?.uri().ok()
