@@ -10,7 +10,7 @@ use crate::number;
 
 /// The largest file. It has room for 80 million numbers.
 const BYTES_MAX: u64 = 1 << 30;
-/// The most entries of a list, which then takes 400 MB.
+/// The most entries of a list, which then takes 425 MB.
 const ENTRIES_MAX: usize = 50_000_000;
 
 /// The most rows of text above the first number.

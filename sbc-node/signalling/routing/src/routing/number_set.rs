@@ -7,13 +7,19 @@ use arc_swap::ArcSwap;
 
 use super::telephone::{Dialled, Number, NumberPattern};
 
-/// An immutable set. An entry takes 8 bytes, and is found by bisection.
+/// The mean number of keys in a bucket, which fill two cache lines.
+const BUCKET_KEYS: usize = 16;
+
+/// An immutable set. An entry takes little more than 8 bytes.
 ///
 /// A number matches in all its spellings, also if it or the entry has lost its `+`.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct NumberSet {
-    /// Sorted, each in the form of [`key`].
-    numbers: Box<[Number]>,
+    /// The [`key`] of each number, sorted.
+    numbers: Box<[u64]>,
+    /// The index in `numbers` at which each [`bucket`] begins, and then their end. A bisection of ten
+    /// million keys would wait for memory at most of its steps.
+    starts: Box<[usize]>,
     /// Sorted.
     blocks: Box<[Number]>,
     /// Bit n is set if a block has n digits.
@@ -23,16 +29,21 @@ pub struct NumberSet {
 /// Collects the entries of a [`NumberSet`].
 #[derive(Debug, Default)]
 pub struct NumberSetBuilder {
-    numbers: Vec<Number>,
+    numbers: Vec<u64>,
     blocks: Vec<Number>,
 }
 
-/// One form for a number and its twin.
-fn key(number: Number) -> Number {
-    number.twin().map_or(number, |twin| twin.max(number))
+/// One value for a number and its twin.
+fn key(number: Number) -> u64 {
+    number.twin().map_or(number, |twin| twin.max(number)).scrambled()
 }
 
-fn sorted(mut numbers: Vec<Number>) -> Box<[Number]> {
+/// The bucket of a key, among `count` that divide all keys evenly and in their order.
+fn bucket(key: u64, count: usize) -> usize {
+    usize::try_from((u128::from(key) * count as u128) >> 64).unwrap_or(0)
+}
+
+fn sorted<T: Ord>(mut numbers: Vec<T>) -> Box<[T]> {
     numbers.sort_unstable();
     numbers.dedup();
     numbers.into()
@@ -49,7 +60,20 @@ impl NumberSetBuilder {
 
     pub fn finish(self) -> NumberSet {
         let block_lengths = self.blocks.iter().fold(0, |bits, block| bits | (1 << block.digits()));
-        NumberSet { numbers: sorted(self.numbers), blocks: sorted(self.blocks), block_lengths }
+        let numbers = sorted(self.numbers);
+        let count = numbers.len().div_ceil(BUCKET_KEYS);
+        let mut starts = Vec::with_capacity(count + 1);
+        for (at, key) in numbers.iter().enumerate() {
+            starts.resize(bucket(*key, count) + 1, at);
+        }
+        starts.resize(count + 1, numbers.len());
+        NumberSet { numbers, starts: starts.into(), blocks: sorted(self.blocks), block_lengths }
+    }
+}
+
+impl Default for NumberSet {
+    fn default() -> NumberSet {
+        NumberSetBuilder::default().finish()
     }
 }
 
@@ -65,10 +89,15 @@ impl NumberSet {
     /// Whether a user part spells one of the numbers, or a number in one of the blocks.
     pub fn contains(&self, user: &str) -> bool {
         let Some(dialled) = Dialled::read(user) else { return false };
-        let is_listed = |number| self.numbers.binary_search(&key(number)).is_ok();
-        dialled.number().is_some_and(is_listed)
+        dialled.number().is_some_and(|number| self.has_key(key(number)))
             || self.has_block_of(dialled)
             || dialled.twin().is_some_and(|twin| self.has_block_of(twin))
+    }
+
+    fn has_key(&self, key: u64) -> bool {
+        let at = bucket(key, self.starts.len().saturating_sub(1));
+        let Some(&[start, end]) = self.starts.get(at..at + 2) else { return false };
+        self.numbers.get(start..end).is_some_and(|keys| keys.binary_search(&key).is_ok())
     }
 
     fn has_block_of(&self, dialled: Dialled) -> bool {
@@ -143,6 +172,15 @@ mod tests {
         for other in ["+120255501001", "+1202555010", "+4990", "9110", "+911", "alice", ""] {
             assert!(!set.contains(other), "{other}");
         }
+    }
+
+    #[test]
+    fn a_large_set_finds_each_of_its_numbers_in_a_small_bucket() {
+        let number = |n: u64| format!("+1{}", 2_025_000_000 + n);
+        let set = set(&(0..20_000).map(|n| number(2 * n)).collect::<Vec<_>>());
+        assert!((0..40_000).all(|n| set.contains(&number(n)) == (n % 2 == 0)));
+        assert!(set.starts.windows(2).all(|pair| pair[1] - pair[0] <= 4 * BUCKET_KEYS));
+        assert!(!NumberSet::default().contains(&number(0)));
     }
 
     proptest! {

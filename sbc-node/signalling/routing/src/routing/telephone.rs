@@ -144,7 +144,12 @@ impl Number {
 
     /// Spreads numbers evenly, also consecutive ones.
     pub(super) fn spread(self) -> u64 {
-        self.0.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40
+        self.scrambled() >> 40
+    }
+
+    /// A value whose high bits are spread evenly. The factor is odd, so no two numbers have the same.
+    pub(super) fn scrambled(self) -> u64 {
+        self.0.get().wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 }
 
