@@ -78,6 +78,15 @@ impl Dialled {
         Some(Dialled { head: Number(NonZeroU64::new(mark * 10_u64.pow(kept) + value)?), digits })
     }
 
+    pub(super) fn digits(self) -> usize {
+        self.digits
+    }
+
+    /// The [twin](Number::twin) of the number.
+    pub(super) fn twin(self) -> Option<Dialled> {
+        Some(Dialled { head: self.head.twin()?, ..self })
+    }
+
     /// The whole number, unless it is too long.
     pub(super) fn number(self) -> Option<Number> {
         (self.digits <= DIGITS_MAX).then_some(self.head)
@@ -135,7 +144,12 @@ impl Number {
 
     /// Spreads numbers evenly, also consecutive ones.
     pub(super) fn spread(self) -> u64 {
-        self.0.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40
+        self.scrambled() >> 40
+    }
+
+    /// A value whose high bits are spread evenly. The factor is odd, so no two numbers have the same.
+    pub(super) fn scrambled(self) -> u64 {
+        self.0.get().wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 }
 
