@@ -354,7 +354,7 @@ fn what_another_node_had_latched_stays_latched() {
         bench.latch.signal(Some(signalled()), mode, false);
         assert_eq!(bench.latch.settled(), Some(addr(9)));
         assert_eq!(bench.at(0, 9), Judgement::Accept);
-        assert_eq!(bench.at(20, 1), Judgement::Stranger, "as it was on the other node");
+        assert_eq!(bench.at(20, 2), Judgement::Stranger, "as it was on the other node");
         // The next offer or answer is treated as usual.
         bench.latch.signal(Some(addr(3)), mode, false);
         assert_eq!(bench.latch.settled(), None);

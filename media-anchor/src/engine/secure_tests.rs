@@ -182,7 +182,7 @@ fn the_first_authentic_packet_latches_its_source_and_others_change_nothing() {
     assert_eq!(bench.cell.stats().a.latched, Some(nat()));
     let judged = bench.raw(Side::A, Component::Rtp, nat(), &sealed);
     assert_eq!(judged, Verdict::Drop(DropReason::Auth), "a replay");
-    let judged = bench.raw(Side::A, Component::Rtp, stranger, &phone.seal(&rtp(2)));
+    let judged = bench.raw(Side::A, Component::Rtp, stranger, &sealed);
     assert_eq!(judged, Verdict::Drop(DropReason::Source));
     assert_eq!((bench.dropped(DropReason::Auth), bench.dropped(DropReason::Source)), (11, 1));
 }
@@ -219,16 +219,17 @@ fn state_lasts_as_long_as_its_keys() {
         let sent = bench.speak(Side::B, &rtp(sequence));
         phone.open(sent);
     }
-    // A session refresh: the rollover counter stays 1 in both directions.
+    // A session refresh: the phone's rollover counter stays 1.
     bench.protect(Side::A, sdes(&first));
     assert_eq!(bench.speak(Side::A, &phone.seal(&rtp(11))), rtp(11));
     let sent = bench.speak(Side::B, &rtp(11));
-    assert_eq!(phone.open(sent), rtp(11));
+    // Our numbers began at 40,000 - 32,768, and have left out the first jump.
+    assert_eq!(phone.open(sent), rtp(7_245));
     // The phone changes its key, and we keep ours.
     let second = SrtpKeys { theirs: keys(Suite::AeadAes128Gcm, 0, 5).theirs, ..first };
     bench.protect(Side::A, sdes(&second));
     let sent = bench.speak(Side::B, &rtp(12));
-    assert_eq!(phone.open(sent), rtp(12));
+    assert_eq!(phone.open(sent), rtp(7_246));
     let mut phone = Phone::new(&second);
     assert_eq!(bench.speak(Side::A, &phone.seal(&rtp(13))), rtp(13));
     // Both change. The phone sees a new source, whose rollover counter is 0.
@@ -256,9 +257,12 @@ fn another_node_continues_with_the_same_keys() {
     // The phone reports on the source by its new name.
     let mut about = report();
     about[8..12].copy_from_slice(&1_008u32.to_be_bytes());
+    about[18..20].copy_from_slice(&opened[2..4]);
     let rtcp = SocketAddr::new(endpoint(Side::A).ip(), endpoint(Side::A).port() + 1);
     let (_, sent) = bench.pass_on(Side::A, Component::Rtcp, rtcp, &phone.seal(&about));
-    assert_eq!(sent, report());
+    let mut original = report();
+    original[18..20].copy_from_slice(&50_001u16.to_be_bytes());
+    assert_eq!(sent, original);
 }
 
 #[test]

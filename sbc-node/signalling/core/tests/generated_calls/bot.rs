@@ -201,7 +201,7 @@ impl Gateway {
     pub(crate) fn stream(&self, kind: Kind) -> Option<Agreed<'_>> {
         let Call { own, sbc, .. } = self.calls.last()?;
         let streams = own.as_ref()?.streams.iter().zip(&sbc.as_ref()?.streams);
-        let mut streams = streams.map(|(own, sbc)| Agreed { own, sbc, bundled: None });
+        let mut streams = streams.map(|(own, sbc)| Agreed { own, sbc, transport: None });
         streams.find(|it| it.own.kind == kind && it.own.is_active() && it.sbc.is_active())
     }
 }

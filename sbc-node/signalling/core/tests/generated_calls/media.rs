@@ -42,11 +42,14 @@ impl World {
 
     /// The relay's port for a stream. With direct media, that is the one between the same two peers.
     fn relay_port(&self, stream: Agreed<'_>) -> Option<(Place, &sbc_core::media::fake::Port)> {
-        if let Some((index, address)) = stream.bundled {
+        if let Some(address) = stream.transport {
             let ((id, transport, side), _) = self.relay.find(address)?;
-            let port = self.relay.port((id, index, side))?;
-            let is_joined = usize::from(port.protection.bundle.as_ref()?.transport) == transport;
-            return is_joined.then_some(((id, index, side), port));
+            return self.relay.sessions.get(&id)?.iter().find_map(|((index, of), port)| {
+                let terms = port.protection.bundle.as_ref().filter(|_| *of == side)?;
+                let is_it = Some(&*terms.mid) == stream.sbc.mid.as_deref()
+                    && usize::from(terms.transport) == transport;
+                is_it.then_some(((id, *index, side), port))
+            });
         }
         self.relay.find(stream.sbc.address).or_else(|| {
             let peer_at = |place| self.relay.port(place)?.remote?.rtp;
@@ -112,7 +115,7 @@ impl Media {
         let Some(audio) = audio.filter(|audio| audio.scheme() == Scheme::Dtls) else {
             return Ok(());
         };
-        let address = audio.bundled.map_or(audio.sbc.address, |(_, address)| address);
+        let address = audio.transport.unwrap_or(audio.sbc.address);
         let Some((place, port)) = world.relay.find(address) else { return Ok(()) };
         let port = Port(port, port);
         let Keys::Dtls { role, theirs, .. } = &port.protection.keys else {
@@ -153,7 +156,7 @@ impl Media {
                 stream.sbc.address
             );
         };
-        let transport = stream.bundled.and_then(|(_, address)| world.relay.find(address));
+        let transport = stream.transport.and_then(|address| world.relay.find(address));
         let port = Port(port, transport.map_or(port, |(_, transport)| transport));
         let address: Option<SocketAddr> = port.remote.and_then(|remote| remote.rtp);
         ensure!(

@@ -63,8 +63,8 @@ impl Scheme {
 pub(crate) struct Agreed<'a> {
     pub(crate) own: &'a Stream,
     pub(crate) sbc: &'a Stream,
-    /// The `m=` line, and the SBC's address for its BUNDLE group; `None` outside a group.
-    pub(crate) bundled: Option<(usize, SocketAddr)>,
+    /// The SBC's address for the stream's BUNDLE group; `None` outside a group.
+    pub(crate) transport: Option<SocketAddr>,
 }
 
 impl Agreed<'_> {
@@ -201,7 +201,7 @@ impl Session {
             own.streams.iter().zip(&sbc.streams).enumerate().map(|(index, pair)| Agreed {
                 own: pair.0,
                 sbc: pair.1,
-                bundled: bundle::transport(own, sbc, index).map(|address| (index, address)),
+                transport: bundle::transport(own, sbc, index),
             })
         });
         lines.filter(|s| s.own.is_active() && s.sbc.is_active())
@@ -678,14 +678,14 @@ impl Session {
             }
             if own.kind == Kind::Video {
                 self.video_scheme =
-                    Some((Agreed { own, sbc, bundled: None }.scheme(), own.protocol.clone()));
+                    Some((Agreed { own, sbc, transport: None }.scheme(), own.protocol.clone()));
             }
             if own.kind == Kind::Message {
                 let had_tls = self.has_chat_tls.replace(chat::has_tls(own)) == Some(true);
                 ensure!(!had_tls || chat::has_tls(own), "a chat loses its TLS");
             }
             if own.kind == Kind::Audio {
-                let scheme = Agreed { own, sbc, bundled: None }.scheme();
+                let scheme = Agreed { own, sbc, transport: None }.scheme();
                 let before = self.scheme.replace((scheme, own.protocol.clone()));
                 let before = before.map_or(scheme, |(before, _)| before);
                 ensure!(before == scheme, "a leg's encryption changes", "{before:?} to {scheme:?}");

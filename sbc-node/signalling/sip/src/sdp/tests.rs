@@ -73,7 +73,10 @@ fn streams_are_seen_with_session_and_media_level_together() {
         (video.kind, video.protocol, video.rtcp_mux),
         (StreamKind::Video, Protocol::Srtp, true)
     );
-    assert_eq!((video.rtp, video.rtcp), ("10.9.8.9:51372".parse().ok(), video.rtp));
+    assert_eq!(
+        (video.rtp, video.rtcp),
+        ("10.9.8.9:51372".parse().ok(), "10.9.8.9:51373".parse().ok())
+    );
     assert_eq!(
         (image.kind, image.protocol, image.rtcp),
         (StreamKind::Image, Protocol::Udptl, None)

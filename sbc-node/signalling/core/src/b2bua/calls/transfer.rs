@@ -200,7 +200,7 @@ impl Call {
         } else {
             fraud_entries.iter().for_each(|entry| entry.end(cx));
         }
-        self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
+        self.media.take_ports(cx, &mut self.a, self.phase.b(), (&before, &streams));
         self.a.sdp.keep_version_of(&before);
         self.media.let_transferee_hear(cx);
         cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);

@@ -29,20 +29,20 @@ fn agreed(leg: &LegSdp<'_>) -> Group {
 }
 
 /// The SDPs in force on a leg, unless ours plainly has no group. Most calls are spared their parsing.
-fn with_group(leg: &Leg) -> Option<LegSdp<'_>> {
-    let in_force = leg.sdp.in_force();
+fn with_group(leg: &Negotiation) -> Option<LegSdp<'_>> {
+    let in_force = leg.in_force();
     let has_group = |ours: &Bytes| memchr::memmem::find(ours, b"a=group:BUNDLE").is_some();
     in_force.0.is_some_and(has_group).then(|| LegSdp::of(in_force))
 }
 
 /// The group that is in force on a leg.
-pub(crate) fn group_of(leg: &Leg) -> Group {
+pub(crate) fn group_of(leg: &Negotiation) -> Group {
     with_group(leg).map(|sdps| agreed(&sdps)).unwrap_or_default()
 }
 
 /// The stream that has the transport of a leg's group.
 pub(super) fn transport_of(leg: &Leg) -> Option<usize> {
-    group_of(leg).first().copied()
+    group_of(&leg.sdp).first().copied()
 }
 
 /// The stream whose ports and keys stream `index` uses.
@@ -77,7 +77,7 @@ impl Media {
     /// Gives the tagged stream of a leg the ports that our SDP names for it. They are still with another stream
     /// after an offer has removed that one, or has tagged a new one (RFC 9143 §7.5.3).
     pub(super) fn place_transport(&mut self, cx: &mut Cx<'_>, side: Side, leg: &Leg) -> Option<()> {
-        let sdps = with_group(leg)?;
+        let sdps = with_group(&leg.sdp)?;
         let tagged = *agreed(&sdps).first()?;
         let named = sdps.ours()?.stream(tagged)?.rtp?;
         let holder = self

@@ -8,10 +8,10 @@ use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
 use super::streams::{remote_of, side_spec};
-use super::{downgrade, fax, formats, msrp, preconditions, stated_bandwidth, transcode};
+use super::{bundle, downgrade, fax, formats, msrp, preconditions, stated_bandwidth, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState};
 use crate::b2bua::env::Cx;
-use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
+use crate::media::{Local, MAX_STREAMS, Protection, Side, StreamKind};
 use crate::routing::{Hold, TrunkConfig};
 use crate::sdp::{Codec, Direction, Sdp, Security, Stream, StreamAnchor};
 
@@ -77,7 +77,7 @@ impl Media {
         }
         let Local { rtp, rtcp } = self.bind(cx, index, StreamKind::Audio, side, side_spec(leg))?;
         let by_checks = protection.ice.is_some();
-        self.protect(cx, index, side, protection)?;
+        self.protect(cx, index, side, protection.clone())?;
         self.set_remote(cx, index, side, remote_of(&stream, leg, by_checks), false)?;
         self.settle_mux(cx, index, side, ours.rtcp_mux)?;
         self.prove_hosts(cx, side, leg);
@@ -95,6 +95,10 @@ impl Media {
         let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp);
         leg.sdp.receive_offer(offer.clone());
         leg.sdp.send_answer(body.clone());
+        if let Some(terms) = bundle::terms(&LegSdp::new(&leg.sdp), index) {
+            self.place_transport(cx, side, leg);
+            self.protect(cx, index, side, Protection { bundle: Some(terms), ..protection })?;
+        }
         Ok(body)
     }
 }

@@ -19,10 +19,11 @@ pub(super) fn formats(
     to: &LegSdp<'_>,
     index: usize,
 ) -> Option<Box<VideoFormats>> {
-    let (sent, _) = from
-        .stream(index)
-        .filter(|(ours, _)| ours.kind() == StreamKind::Video && ours.port() != 0)?;
-    let (_, received) = to.stream(index)?;
+    let ((sent, of_sender), (ours, received)) = from.stream(index).zip(to.stream(index))?;
+    let is_declined = [sent, of_sender, ours, received].iter().any(|media| media.port() == 0);
+    if sent.kind() != StreamKind::Video || is_declined {
+        return None;
+    }
     let retransmissions = received.codecs().into_iter().filter(|codec| codec.is_called("rtx"));
     Some(Box::new(VideoFormats {
         renumbered: sent.numbers_in(received),

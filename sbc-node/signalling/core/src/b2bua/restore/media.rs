@@ -146,15 +146,18 @@ impl Media {
     }
 
     /// Gives leg A the ports that it had in another call, so that its peer sees no change, and writes
-    /// them into our SDP. `old` has one entry per stream.
+    /// them into our SDP. `former` is its session in that call, and `old` has one entry per stream.
     pub(crate) fn take_ports(
         &mut self,
         cx: &mut Cx<'_>,
         a: &mut Leg,
         b: Option<&Leg>,
-        old: &[ReplicatedStreamSide],
+        (former, old): (&Negotiation, &[ReplicatedStreamSide]),
     ) {
         let id = self.id();
+        let goes_on =
+            |index: usize| self.streams().get(index).is_some_and(|it| it.a.local.is_some());
+        let old = keep_transport(former, old, goes_on);
         let mut remotes = Vec::new();
         for (index, old) in old.iter().enumerate() {
             let Some(stream) = self.streams().get(index).filter(|s| s.a.local.is_some()) else {
@@ -189,7 +192,9 @@ impl Media {
         }
         let id = self.id();
         let mut remotes = Vec::new();
-        let old = [keep_transport(a, old[0], kinds), keep_transport(b, old[1], kinds)];
+        let goes_on = |index: usize| kinds.get(index).is_some_and(Option::is_some);
+        let old =
+            [keep_transport(&a.sdp, old[0], goes_on), keep_transport(&b.sdp, old[1], goes_on)];
         for (index, (kind, (old_a, old_b))) in
             kinds.iter().zip(old[0].iter().zip(&old[1])).enumerate()
         {
@@ -220,13 +225,13 @@ impl Media {
 /// The sides of a leg's streams. If the stream with the transport of its BUNDLE group ends, the next stream of the
 /// group gets those ports and keys.
 fn keep_transport(
-    leg: &Leg,
+    leg: &Negotiation,
     sides: &[ReplicatedStreamSide],
-    kinds: &[Option<StreamKind>],
+    goes_on: impl Fn(usize) -> bool,
 ) -> Vec<ReplicatedStreamSide> {
     let mut sides = sides.to_vec();
     let group = bundle::group_of(leg);
-    let heir = group.iter().find(|index| kinds.get(**index).is_some_and(Option::is_some));
+    let heir = group.iter().find(|index| goes_on(**index));
     if let (Some(&transport), Some(&heir)) = (group.first(), heir)
         && let Ok([former, next]) = sides.get_disjoint_mut([transport, heir])
     {

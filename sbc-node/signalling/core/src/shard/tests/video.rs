@@ -218,11 +218,12 @@ fn rfc5168_key_frame_requests_are_converted_for_a_phone_without_feedback() {
 }
 
 #[test]
-fn an_offer_that_would_outgrow_our_parser_is_refused() {
+fn an_offer_that_would_outgrow_our_parser_is_not_sent() {
     let formats: String = (0..128).map(|format| format!(" {format}")).collect();
     let video = format!("m=video 50002 RTP/AVP{formats}\n");
-    let mut w = world(MediaSecurity::Plain, MediaSecurity::Sdes);
-    w.a_invites(&phone(&[PHONE_AUDIO, &video.repeat(4)]));
-    assert_eq!(w.all(Who::A).last().unwrap().status(), Some(488));
-    w.nothing(Who::B);
+    for (streams, is_offered) in [(3, true), (4, false)] {
+        let mut w = world(MediaSecurity::Plain, MediaSecurity::Sdes);
+        w.a_invites(&phone(&[PHONE_AUDIO, &video.repeat(streams)]));
+        assert_eq!(w.has_message(Who::B), is_offered);
+    }
 }
