@@ -359,11 +359,14 @@ fn warn_of_unchecked_attestation(
     }
     for (raw, trunk) in file.trunk.iter().map(Spanned::get_ref).zip(trunks) {
         let checks_ownership = |rule: &ScreenRule| {
-            let is_about_ownership = rule.when.is_own.is_some()
-                || rule.unless.as_ref().is_some_and(|it| it.is_own.is_some());
-            is_about_ownership
-                && rule.action != ScreenAction::Count
-                && rule.when.takes_source(trunk)
+            let is_about_foreign = rule.when.is_own == Some(false)
+                || rule.unless.as_ref().is_some_and(|it| it.is_own == Some(true));
+            // A withheld number is still signed towards a trusted trunk.
+            let stops_number = matches!(
+                rule.action,
+                ScreenAction::Refuse | ScreenAction::Block(_) | ScreenAction::Replace
+            );
+            is_about_foreign && stops_number && rule.when.takes_source(trunk)
         };
         // The registrar checks the From of phones.
         let is_checked =
@@ -373,7 +376,7 @@ fn warn_of_unchecked_attestation(
             && !is_checked
         {
             let message = "attestation A is signed for any number that a caller presents: use \"auto\", \
-                           or add a [[screen]] with own = false";
+                           or add a [[screen]] with own = false that refuses or replaces";
             cx.warning(level.span(), message);
         }
     }

@@ -57,8 +57,8 @@ pub(super) struct Stir {
 
 /// `[[stir.signer]]`
 ///
-/// A key that signs the calls of some customers in place of `stir.key`. That of a call's tenant comes
-/// first, then that of its trunk, then that of its trunk template.
+/// A key that signs the calls of some customers in place of `stir.key`. The SBC looks for a key for the
+/// call's tenant first, then for its trunk, then for its trunk template.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct CustomerSigner {

@@ -186,6 +186,8 @@ fn one(
         callers: super::screen::own_numbers(cx, &raw.callers),
         caller_id: raw.caller_id.as_ref().and_then(|number| super::screen::caller_id(cx, number)),
         attestation: attestation(cx, raw.attestation.as_ref()),
+        expects_signatures: raw.attestation.as_ref().is_some_and(|level| level.get_ref() == "C")
+            || super::stir::verifies(file, raw.name.get_ref()),
         bodies: bodies(cx, raw.bodies.as_deref()),
         redirects: raw.redirects,
         diversions: raw.diversions,

@@ -82,7 +82,11 @@ impl Lists {
             let found = version(&path);
             let due = self.0.lock().get_mut(&path).and_then(|loaded| loaded.due(found, now));
             let Some(list) = due else { continue };
-            let (set, faults) = callers::read(&path);
+            let (set, mut faults) = callers::read(&path);
+            // A download that was cut off after its header looks like an empty list.
+            if faults.is_empty() && set.is_empty() && list.entries() > 0 {
+                faults = Faults::whole("the file has no numbers");
+            }
             if faults.is_empty() {
                 tracing::info!(file = %path.display(), entries = set.len(), "screening list loaded");
                 list.replace(set);
@@ -185,6 +189,9 @@ mod tests {
         // A reload neither loses the list nor fails because of the file.
         let (reloaded, faults) = lists.of(&path);
         assert!(Arc::ptr_eq(&list, &reloaded) && faults.is_empty());
+
+        std::fs::write(&path, "number\n").unwrap();
+        assert!(settle(&lists)[0].ends_with("stays active") && list.contains("+12025550100"));
 
         std::fs::remove_file(&path).unwrap();
         assert!(settle(&lists)[0].contains("the file is missing") && list.contains("+12025550100"));

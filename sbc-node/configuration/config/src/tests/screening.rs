@@ -75,6 +75,10 @@ fn check_warns_of_an_a_for_any_number_and_of_rules_that_cannot_work() {
     };
     assert!(warnings("").contains("attestation A is signed for any number"));
     assert_eq!(warnings("[[screen]]\nsource = \"pbx\"\nown = false\nthen = \"refuse\""), "");
+    for then in ["pass", "withhold", "count"] {
+        let rule = format!("[[screen]]\nown = false\nthen = \"{then}\"");
+        assert!(warnings(&rule).contains("attestation A is signed for any number"), "{then}");
+    }
     assert!(warnings("[[screen]]\nthen = \"replace\"").contains("has no caller-id"));
     assert!(warnings("[[screen]]\nattestation = \"C\"\nthen = \"count\"").contains("in verify"));
 }

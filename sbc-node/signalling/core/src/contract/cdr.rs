@@ -272,6 +272,13 @@ pub struct CdrIdentity {
     pub action: Option<Box<str>>,
 }
 
+impl CdrIdentity {
+    /// Whether a screening rule has replaced or withheld the caller's number.
+    pub(crate) fn has_changed_caller(&self) -> bool {
+        matches!(self.action.as_deref(), Some("replace" | "withhold"))
+    }
+}
+
 /// The maximum number of takeovers that a CDR lists.
 pub const TAKEOVERS_MAX: usize = 16;
 

@@ -19,6 +19,14 @@ impl Table {
             || request.request_uri().is_ok_and(|uri| self.is_emergency_from(source, called(uri)))
     }
 
+    /// Whether an emergency call is exempt from screening rules. Any caller could add a priority to
+    /// escape them, so a priority counts only from a trusted trunk.
+    pub fn is_proven_emergency(&self, source: &Trunk, request: &Message) -> bool {
+        (source.config.trusted && source.marks_emergency(request))
+            || is_emergency_service(request.request_uri_str())
+            || request.request_uri().is_ok_and(|uri| self.is_emergency_from(source, called(uri)))
+    }
+
     /// Whether a number that `source` dials is an emergency number, as it is or after `translate-in`.
     pub fn is_emergency_from(&self, source: &Trunk, dialled: &str) -> bool {
         if self.is_emergency(dialled) {

@@ -5,7 +5,7 @@ use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef};
 
 /// The number of P-Asserted-Identity values that are screened; RFC 3325 §9.1 allows two.
-pub(super) const IDENTITIES_MAX: usize = 4;
+const IDENTITIES_MAX: usize = 4;
 
 /// The reason why routing cannot read a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

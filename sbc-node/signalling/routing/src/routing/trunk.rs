@@ -171,6 +171,8 @@ pub struct TrunkConfig {
     pub signed_by: Option<Arc<str>>,
     /// The attestation level in the PASSporTs for callers of this trunk.
     pub attestation: AttestationPolicy,
+    /// The operator expects other providers' signatures here: it has set attestation C, or verifies them.
+    pub expects_signatures: bool,
     /// The numbers that its callers own, besides those that the table of numbers gives it.
     pub callers: Option<Arc<NumberSet>>,
     /// The number that a screening rule presents in place of a caller's.
@@ -263,6 +265,7 @@ impl TrunkConfig {
             signed: false,
             signed_by: None,
             attestation: AttestationPolicy::GATEWAY,
+            expects_signatures: false,
             callers: None,
             caller_id: None,
             bodies: None,
@@ -374,13 +377,15 @@ impl TrunkConfig {
     /// Whether this trunk gets the Identity headers of a request from the trunk `from` without any header
     /// policy (RFC 8224 §6.2). We sign for our customers, so theirs must not take the place of our signature.
     pub fn gets_signatures_of(&self, from: &TrunkConfig) -> bool {
-        if from.users {
-            false
-        } else if self.signed {
-            from.attestation == AttestationPolicy::GATEWAY
-        } else {
-            from.trusted && self.trusted
-        }
+        if self.signed { from.is_transit() } else { !from.users && from.trusted && self.trusted }
+    }
+
+    /// Whether the trunk leads to another provider, whose signatures take the place of ours. Attestation C
+    /// alone does not show that, because it is the default.
+    pub fn is_transit(&self) -> bool {
+        !self.users
+            && self.attestation == AttestationPolicy::GATEWAY
+            && (self.trusted || self.expects_signatures)
     }
 
     /// Whether a body of type `kind` (such as `application/isup`) may cross to or from the trunk.

@@ -9,7 +9,7 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
-use super::{blocked, codes, lines, pickup, replacing, screening, users, verstat};
+use super::{blocked, codes, lines, pickup, replacing, screening, signature, users, verstat};
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
     new_call_id,
@@ -122,7 +122,8 @@ impl Candidate {
         if let Err(refuse) = invite::check_before_routing(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
-        if !screened || self.emergency {
+        // The rules need the services' answers also for a call whose priority does not exempt it.
+        if !screened || (self.emergency && !screening::covers(cx, &self)) {
             return self.apply_screening(cx, calls);
         }
         let question = Question::Screen(Subject { lookups, ..self.subject() });
@@ -189,6 +190,7 @@ impl Candidate {
         match result {
             HookResult::Done(scene, decision) => {
                 if let Some(changed) = scene.draft.changed() {
+                    let changed = signature::without_outdated(&self.request.message, changed);
                     self.rename(changed);
                 }
                 self.vars = scene.vars;

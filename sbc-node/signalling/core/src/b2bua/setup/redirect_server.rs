@@ -316,10 +316,10 @@ impl RedirectedCall<'_> {
         };
         // The caller keeps its own PASSporTs, and ours continue those that we would accept.
         let mut theirs = Vec::new();
-        if self.source.headers.accepts(HeaderName::Identity) {
+        if self.source.headers.accepts(HeaderName::Identity) || self.source.is_transit() {
             theirs.extend(self.message.lines(HeaderName::Identity));
         }
-        let owns = || cx.env.routing.table().owns_number(self.source, &format!("+{caller}"));
+        let owns = || signature::is_own_number(cx, self.source, self.originator, caller);
         let claims = CallerClaims {
             attestation: self.source.attestation.level(owns),
             caller: caller.clone(),
@@ -327,7 +327,7 @@ impl RedirectedCall<'_> {
             origid: self.origid.clone(),
         };
         let customer = signature::customer(cx, self.originator);
-        signature::passports(signer, customer, cx.unix_ms() / 1_000, claims, &theirs)
+        signature::passports(signer, customer, cx.unix_ms() / 1_000, claims, self.source, &theirs)
     }
 }
 

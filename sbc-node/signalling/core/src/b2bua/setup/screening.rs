@@ -25,7 +25,10 @@ const OTHER_NAMES: [HeaderName; 2] = [HeaderName::PPreferredIdentity, HeaderName
 fn screened_call<'c>(cx: &Cx<'_>, candidate: &'c Candidate) -> Option<ScreenedCall<'c>> {
     let table = cx.env.routing.table();
     let source = &candidate.sender.trunk;
-    if candidate.emergency || !table.screening().covers(&source.config) {
+    if !table.screening().covers(&source.config) {
+        return None;
+    }
+    if candidate.emergency && table.is_proven_emergency(source, &candidate.named) {
         return None;
     }
     let originator = candidate.originator();
@@ -47,6 +50,11 @@ fn screened_call<'c>(cx: &Cx<'_>, candidate: &'c Candidate) -> Option<ScreenedCa
         verification: verified.map(|verified| (verified.verstat, verified.attestation)),
         answers: &candidate.findings.answers,
     })
+}
+
+/// Whether any rule may apply to a call.
+pub(super) fn covers(cx: &Cx<'_>, candidate: &Candidate) -> bool {
+    screened_call(cx, candidate).is_some()
 }
 
 /// The look-ups that have to answer before [`apply`].

@@ -14,8 +14,9 @@ use crate::b2bua::inbound::originator::{Originator, public_number_of};
 use crate::b2bua::message::gate::Gate;
 use crate::b2bua::message::{hide, identity};
 use crate::call_id::CallId;
-use crate::passport::Signature;
+use crate::passport::{self, Passport, Signature};
 use crate::routing::{Hop, Numbers, TrunkConfig};
+use crate::rules::Draft;
 use crate::sip::value::{Date, FromValue};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef};
 use crate::stir::{
@@ -52,12 +53,17 @@ pub(crate) struct Signatures {
     /// Those that we add to the ones that cross.
     added: Passports,
     needs_date: bool,
+    /// The received signatures name a caller that we have replaced, so they do not cross.
+    drops_received: bool,
     /// The caller's PASSporT among all of them, for the CDR.
     pub(super) of_caller: Option<Signature>,
 }
 
 impl Signatures {
     pub(super) fn write(&self, cx: &Cx<'_>, out: &mut Builder) {
+        if self.drops_received {
+            out.remove(HeaderName::Identity);
+        }
         for passport in &self.added {
             out.header(HeaderName::Identity, passport);
         }
@@ -107,12 +113,14 @@ impl<'a> SignedCall<'a> {
                 self.redirections,
                 self.redirections.forwarder.as_ref(),
             );
-            added = passports(signer, customer(cx, &by), cx.unix_ms() / 1_000, claims, &theirs);
+            let unix_s = cx.unix_ms() / 1_000;
+            added = passports(signer, customer(cx, &by), unix_s, claims, self.from, &theirs);
         }
         let lacks_date = !theirs.is_empty() && !self.message.has(HeaderName::Date);
         let all = added.iter().map(String::as_str).chain(theirs.iter().copied());
         let of_caller = Signature::of_caller(all);
-        Signatures { needs_date: lacks_date || !added.is_empty(), added, of_caller }
+        let needs_date = lacks_date || !added.is_empty();
+        Signatures { needs_date, drops_received: self.replaces_signed_caller(), added, of_caller }
     }
 
     /// The claims that a signing service has to sign; `None` if the call is signed already, or cannot be.
@@ -141,18 +149,77 @@ impl<'a> SignedCall<'a> {
         let forwarder = self.redirections.forwarder.as_ref().and_then(|by| by.user.as_ref());
         let of_forwarder = forwarder.and_then(|user| canonical(&public_number_of(cx, user)?));
         let caller = Originator::of_call(cx, self.a, self.redirections, None);
-        of_forwarder.as_deref() == Some(number)
-            || caller.is_users_number(number)
-            || cx.env.routing.table().owns_number(self.from, &format!("+{number}"))
+        of_forwarder.as_deref() == Some(number) || is_own_number(cx, self.from, &caller, number)
+    }
+
+    /// Whether the call came with the caller that its signature names, and the target sees another one.
+    fn replaces_signed_caller(&self) -> bool {
+        let Some(signed) = signed_caller(self.message) else { return false };
+        let Some(shown) = caller(self) else { return false };
+        if is_spelling_of(&shown, &signed) || !presents(self.message, &signed) {
+            return false;
+        }
+        // The caller itself may have sent different numbers in From and P-Asserted-Identity.
+        let asserted = self.message.values(HeaderName::PAssertedIdentity).next().and_then(user_of);
+        let mut received = asserted.into_iter().chain(user_of(&self.a.dialog.remote));
+        !received.any(|user| is_spelling_of(&user, &shown))
     }
 
     /// The Identity headers of the caller's side that cross.
     fn crossing(&self) -> SmallVec<[&'a str; 2]> {
+        if self.replaces_signed_caller() {
+            return SmallVec::new();
+        }
         let gate = Gate::new(self.message, self.from, &self.to.trunk.config, false);
         let gate = Gate { is_apart: self.to.numbers.is_apart, ..gate };
         let headers = self.message.headers_named(HeaderName::Identity);
         headers.filter(|header| gate.passes(header)).map(|header| header.value).collect()
     }
+}
+
+/// Whether a canonical number belongs to a caller of the trunk `source`.
+pub(super) fn is_own_number(
+    cx: &Cx<'_>,
+    source: &TrunkConfig,
+    caller: &Originator,
+    number: &str,
+) -> bool {
+    caller.is_users_number(number)
+        || cx.env.routing.table().owns_number(source, &format!("+{number}"))
+}
+
+/// The INVITE that a script has `changed`, without its signatures if the script has replaced their caller.
+pub(super) fn without_outdated(before: &Message, changed: Message) -> Message {
+    let Some(signed) = signed_caller(&changed) else { return changed };
+    if !presents(before, &signed) || presents(&changed, &signed) {
+        return changed;
+    }
+    let unsigned = {
+        let mut draft = Draft::renaming(&changed);
+        draft.remove(HeaderName::Identity.as_str());
+        draft.changed()
+    };
+    unsigned.unwrap_or(changed)
+}
+
+/// The `orig` of the caller's PASSporT in a request.
+fn signed_caller(message: &Message) -> Option<String> {
+    let values: SmallVec<[&str; 2]> = message.lines(HeaderName::Identity).collect();
+    let first = passport::read_all(values.as_slice()).into_iter().find(Passport::is_of_caller)?;
+    Some(first.caller)
+}
+
+/// Whether From or the first P-Asserted-Identity of a request contains a canonical number.
+fn presents(message: &Message, number: &str) -> bool {
+    let asserted = message.values(HeaderName::PAssertedIdentity).next();
+    let names = asserted.into_iter().chain(message.header(HeaderName::From));
+    names.filter_map(user_of).any(|user| is_spelling_of(&user, number))
+}
+
+/// Whether a user part is a canonical number in its global or national form.
+fn is_spelling_of(user: &str, number: &str) -> bool {
+    let known = format!("+{number}");
+    global(user, std::iter::once(known.as_str())).as_deref() == Some(number)
 }
 
 /// The names by which the key for the calls of a party is chosen.
@@ -164,12 +231,13 @@ pub(super) fn customer<'o>(cx: &Cx<'_>, by: &'o Originator) -> Customer<'o> {
 /// Values of Identity headers.
 pub(super) type Passports = SmallVec<[String; 1]>;
 
-/// Signs those of the claims that `theirs` leave unsaid.
+/// Signs those of the claims that `theirs`, which came from `source`, leave unsaid.
 pub(super) fn passports(
     signer: &dyn Signer,
     customer: Customer<'_>,
     unix_s: u64,
     claims: CallerClaims,
+    source: &TrunkConfig,
     theirs: &[&str],
 ) -> Passports {
     let CallerClaims { attestation, caller: own, mut way, origid } = claims;
@@ -188,7 +256,12 @@ pub(super) fn passports(
             // there.
             match way.iter().rposition(|number| *number == traced.called) {
                 Some(at) => way.drain(..at).for_each(drop),
-                None => way.insert(0, traced.called),
+                // A PBX that forwards a call may show the first number only in the PASSporT. We vouch
+                // for that diversion only if the operator accepts the PBX's Identity by name.
+                None if source.headers.accepts(HeaderName::Identity) => {
+                    way.insert(0, traced.called);
+                }
+                None => return passports,
             }
             traced.caller
         }

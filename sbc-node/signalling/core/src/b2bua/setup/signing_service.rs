@@ -182,6 +182,11 @@ impl Dialer<'_> {
         request.client = None;
         let Some(hop) = request.hops.last().cloned() else { return };
         if status == 603 {
+            hop.trunk.signing_counts().note_declined();
+            // The service has judged the call to one member, so the other members go on ringing.
+            if self.setup.search.redirections.member_ring.is_some() {
+                return self.end_attempt(cx, id.attempt, Failure::answered(603, response));
+            }
             return self.signing_declined(cx, &hop, response);
         }
         if !(300..400).contains(&status) {
@@ -220,7 +225,6 @@ impl Dialer<'_> {
 
     /// The service has judged the call, so no target gets it.
     fn signing_declined(&mut self, cx: &mut Cx<'_>, service: &Hop, response: &Message) {
-        service.trunk.signing_counts().note_declined();
         let Some(mut trying) = self.setup.take_trying() else { return };
         trying.cancel(cx, self.account.facts, |_, _| Lines::default());
         let trunk = service.trunk.name().clone();

@@ -16,7 +16,7 @@ use crate::routing::{
     Translation,
 };
 use crate::sip::{HeaderName, Message};
-use crate::stir::Attestation;
+use crate::stir::{Attestation, AttestationPolicy};
 
 pub(super) fn numbers(patterns: &[&str]) -> NumberSet {
     patterns.iter().map(|pattern| pattern.parse().unwrap()).collect()
@@ -76,7 +76,18 @@ fn a_listed_number_is_refused_in_every_spelling_and_header() {
         ("4989123456", ""),
         ("%2B49-89-123456", ""),
         ("123456;phone-context=+4989", ""),
+        ("4989123456;phone-context=+1", ""),
+        ("++4989123456", ""),
+        ("49+89123456", ""),
+        ("089123456*", ""),
+        ("+4989123456%23", ""),
         ("anonymous", "P-Asserted-Identity: <sip:+4989555@x>, <tel:089123456>\n"),
+        (
+            "+4989555",
+            "P-Asserted-Identity: <tel:+1>, <tel:+2>, <tel:+3>, <tel:+4>, <tel:+4989123456>\n",
+        ),
+        ("+4989555", "P-Preferred-Identity: <tel:+4989123456>\n"),
+        ("+4989555", "Remote-Party-ID: <sip:+4989123456@x>;party=calling\n"),
     ] {
         let mut w = call(settings(), caller, headers);
         w.expect(Who::A, "403");
@@ -268,4 +279,46 @@ fn an_emergency_call_is_never_screened() {
         w.says(Who::A, &invite.replace("+4930123", "112"));
         assert!(w.expect(Who::B, "INVITE").header(HeaderName::From).unwrap().contains("+4989555@"));
     }
+}
+
+#[test]
+fn an_emergency_priority_exempts_only_the_calls_of_a_trusted_trunk() {
+    for trusted in [false, true] {
+        let mut settings = with(vec![rule("all", ScreenConditions::default(), Refuse)]);
+        settings.pbx.trusted = trusted;
+        let mut w = call(settings, "+4989555", "Resource-Priority: esnet.0\n");
+        if trusted {
+            w.expect(Who::B, "INVITE");
+        } else {
+            w.expect(Who::A, "403");
+        }
+    }
+}
+
+#[test]
+fn neither_a_diversion_nor_a_context_earns_a_foreign_number_a_fixed_a() {
+    for (caller, headers) in
+        [("+4940777", "Diversion: <sip:+49895551@x>\n"), ("4940777;phone-context=+4989555", "")]
+    {
+        let mut settings = with(vec![rule("own", foreign(), Refuse)]);
+        settings.pbx.attestation = AttestationPolicy::Fixed(Attestation::Full);
+        settings.pbx.callers = Some(Arc::new(numbers(&["+4989555*"])));
+        call(settings, caller, headers).expect(Who::A, "403");
+    }
+}
+
+#[test]
+fn rfc4916_an_update_does_not_undo_a_replacement() {
+    let mut settings = with(vec![rule("own", foreign(), Replace)]);
+    settings.pbx.caller_id = Some("+49895550".into());
+    let mut w = call(settings, "+4989555", "");
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
+    let ok = w.expect(Who::A, "200");
+    a_acks(&mut w, &ok);
+    w.expect(Who::B, "ACK");
+    let update = a_request(&mut w, &ok, "UPDATE", 102, "");
+    w.says(Who::A, &update.replace("+4989555", "+4940777"));
+    w.expect(Who::A, "200");
+    w.nothing(Who::B);
 }

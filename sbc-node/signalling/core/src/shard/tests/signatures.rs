@@ -235,10 +235,46 @@ fn rfc8224_6_2_a_signature_crosses_in_transit_unless_the_caller_is_withheld_from
     ] {
         let mut settings = signing();
         settings.pbx.attestation = AttestationPolicy::GATEWAY;
+        settings.pbx.expects_signatures = true;
         [settings.pbx.trusted, settings.one.trusted, settings.one.signed] = trunks;
         let (_, invite) = sent(settings, &format!("Identity: {theirs}\n{privacy}"), |text| text);
         assert_eq!(identities(&invite).join(","), expected, "{trunks:?} {privacy}");
     }
+}
+
+/// Settings in which the PBX is a trusted carrier.
+fn transit() -> Settings {
+    let mut settings = signing();
+    settings.pbx.attestation = AttestationPolicy::GATEWAY;
+    settings
+}
+
+#[test]
+fn the_signature_of_an_unknown_source_does_not_replace_ours() {
+    let mut settings = transit();
+    settings.pbx.trusted = false;
+    let (_, invite) = sent(settings, "Identity: A 1202 4930999888\n", |text| text);
+    assert_eq!(identities(&invite), ["C 4989555 4930123"]);
+}
+
+#[test]
+fn rfc8946_no_diversion_is_signed_in_transit_from_a_number_that_the_call_was_not_for() {
+    let (_, invite) = sent(transit(), "Identity: A 1202 4930999888\n", |text| text);
+    assert_eq!(identities(&invite), ["A 1202 4930999888"]);
+}
+
+#[test]
+fn a_signature_does_not_cross_if_we_replace_its_caller() {
+    let mut settings = transit();
+    settings.one.translate_out = vec![Translation {
+        fields: vec![Field::From],
+        when: vec![],
+        pattern: Regex::new("^.*$").unwrap(),
+        replace: "+4989100".into(),
+    }];
+    let theirs = format!("Identity: {}\n", token('A', "theirs", "other"));
+    let (_, invite) = sent(settings, &theirs, |text| text);
+    assert_eq!(identities(&invite), ["C 4989100 4930123"]);
 }
 
 #[test]

@@ -142,6 +142,7 @@ fn the_service_gets_no_emergency_call_no_signed_call_and_no_short_code() {
         let mut settings = with_service();
         settings.admission.emergency = vec!["112".into()];
         settings.pbx.attestation = AttestationPolicy::GATEWAY;
+        settings.pbx.expects_signatures = true;
         let mut w = settings.begin();
         let invite = invite_text(&mut w, &format!("{headers}{}", sdp(SDP_A)));
         w.says(Who::A, &invite.replace(number, replacement));

@@ -3,15 +3,17 @@
 
 use std::time::Instant;
 
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::Table;
-use crate::routing::request::{IDENTITIES_MAX, in_context};
+use crate::routing::request::in_context;
 use crate::routing::screening::{PresentedNumber, Screening};
+use crate::routing::telephone::Dialled;
 use crate::routing::{Field, Hop, Numbers, TrunkConfig, translate_number};
 use crate::servers::Precedence;
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
+use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user, percent_decode};
+use crate::stir::{Attestation, AttestationPolicy, canonical};
 
 impl Table {
     pub fn screening(&self) -> &Screening {
@@ -60,9 +62,14 @@ impl Table {
 
 /// The user part of a caller that withholds its number (RFC 3323 §4.1.1.3).
 const NOBODY: &str = "anonymous";
+/// The headers besides From in which a caller presents a number.
+const IDENTITY_HEADERS: [HeaderName; 3] =
+    [HeaderName::PAssertedIdentity, HeaderName::PPreferredIdentity, HeaderName::RemotePartyId];
+/// A number is compared with this many earlier ones. A duplicate of a later one is judged twice.
+const COMPARED_MAX: usize = 8;
 
 impl PresentedNumber {
-    /// The distinct numbers in From and P-Asserted-Identity of a request that `translate-in` has not
+    /// The numbers in From and the other identity headers of a request that `translate-in` has not
     /// changed yet. A caller without any presents the name `anonymous`.
     pub fn all_of(
         request: &Message,
@@ -70,16 +77,22 @@ impl PresentedNumber {
         owns: impl Fn(&str) -> bool,
     ) -> SmallVec<[PresentedNumber; 2]> {
         let from = request.from().ok().and_then(|from| from.uri().ok());
-        let asserted = request.values(HeaderName::PAssertedIdentity).take(IDENTITIES_MAX);
-        let asserted = asserted.filter_map(uri_of).map(|uri| (Field::Pai, uri));
-        // A customer that forwards a call presents the number of its own caller.
-        let is_forwarded = diverting_uri(request)
-            .is_some_and(|uri| owns(&number_in(source, Field::Diversion, uri)));
+        let asserted = IDENTITY_HEADERS.into_iter().flat_map(|header| {
+            request.values(header).filter_map(move |value| caller_uri_of(header, value))
+        });
+        let asserted = asserted.map(|uri| (Field::Pai, uri));
+        // A customer that forwards a call presents the number of its own caller. Anybody can claim to
+        // forward, so the claim does not count where it would earn that number an A.
+        let may_forward = source.attestation != AttestationPolicy::Fixed(Attestation::Full);
+        let is_forwarded = may_forward
+            && diverting_uri(request).is_some_and(|uri| {
+                forms_of(source, Field::Diversion, uri).iter().any(|form| owns(form.as_str()))
+            });
         let mut numbers = SmallVec::<[PresentedNumber; 2]>::new();
-        for (field, uri) in from.map(|uri| (Field::From, uri)).into_iter().chain(asserted) {
-            let text = number_in(source, field, uri);
+        let uris = from.map(|uri| (Field::From, uri)).into_iter().chain(asserted);
+        for text in uris.flat_map(|(field, uri)| forms_of(source, field, uri)) {
             let is_nobody = text.is_empty() || text.eq_ignore_ascii_case(NOBODY);
-            if !is_nobody && numbers.iter().all(|known| known.text != text) {
+            if !is_nobody && numbers.iter().take(COMPARED_MAX).all(|known| known.text != text) {
                 let is_own = is_forwarded || owns(&text);
                 numbers.push(PresentedNumber { text, is_own });
             }
@@ -95,14 +108,47 @@ fn uri_of(value: &str) -> Option<UriRef<'_>> {
     NameAddr::from_value(value).ok()?.uri().ok()
 }
 
-/// The user part of a URI in its international form.
-fn number_in(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> String {
-    let mut number = bare_user(uri.user().unwrap_or(""), uri.is_phone()).into_owned();
-    translate_number(&source.translate_in, field, &mut number);
-    if number.starts_with('+') {
-        return number;
+/// The URI in an identity header, unless the header is a Remote-Party-ID about the callee.
+fn caller_uri_of(header: HeaderName, value: &str) -> Option<UriRef<'_>> {
+    let name = NameAddr::from_value(value).ok()?;
+    let party = name.params.get("party");
+    if header == HeaderName::RemotePartyId
+        && party.is_some_and(|party| party.eq_ignore_ascii_case("called"))
+    {
+        return None;
     }
-    in_context(uri).map_or(number, |global| bare_user(&global, true).into_owned())
+    name.uri().ok()
+}
+
+/// The numbers for which the next network may take the user part of a URI.
+fn forms_of(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> SmallVec<[String; 2]> {
+    let translated = |mut number: String| {
+        translate_number(&source.translate_in, field, &mut number);
+        number
+    };
+    let number = translated(bare_user(uri.user().unwrap_or(""), uri.is_phone()).into_owned());
+    let is_global = number.starts_with('+');
+    let mut forms: SmallVec<[String; 2]> = match without_stray_signs(&number) {
+        Some(digits) => smallvec![digits.clone(), translated(digits)],
+        None => smallvec![number],
+    };
+    if !is_global && let Some(global) = in_context(uri) {
+        forms.push(bare_user(&global, true).into_owned());
+    }
+    forms
+}
+
+/// The number in a misspelling such as `++1800…` or `1800…#`, which a signature or a display would
+/// show as that number; `None` for a name or a well-formed number.
+fn without_stray_signs(user: &str) -> Option<String> {
+    if Dialled::read(user).is_some() {
+        return None;
+    }
+    let user = percent_decode(user);
+    let digits = canonical(&user)?;
+    let plus = if user.starts_with('+') { "+" } else { "" };
+    let number = format!("{plus}{}", digits.trim_end_matches(['#', '*']));
+    Dialled::read(&number).is_some().then_some(number)
 }
 
 /// The party that has last diverted a call: the first Diversion (RFC 5806 §5), or the History-Info before
