@@ -135,6 +135,10 @@ impl<'a> SignedCall<'a> {
         // A PASSporT is not encrypted, so it contains only the caller number that this trunk may see
         // (RFC 3323 §4.1).
         let caller = caller(self)?;
+        let plain = self.to.plain.as_deref().unwrap_or(&self.to.numbers);
+        if has_escaped_translation(&caller, &plain.from, plain.pai.as_deref()) {
+            return None;
+        }
         let diverted = &self.redirections.diverted;
         Some(CallerClaims {
             attestation: self.from.attestation.level(|| self.owns(cx, &caller)),
@@ -299,6 +303,16 @@ fn caller(call: &SignedCall<'_>) -> Option<String> {
     global(shown.unwrap_or(&numbers.from), known.iter().flatten().map(|known| &**known))
 }
 
+/// Whether a canonical number is known only in a spelling such as `800-555-0199`. The separators hide it
+/// from `translate-in`, so it may lack its country code.
+fn has_escaped_translation(number: &str, from: &str, asserted: Option<&str>) -> bool {
+    let is_same = |user: &&str| canonical(user).as_deref() == Some(number);
+    let has_separators =
+        |user: &str| !user.starts_with('+') && user.contains(['-', '.', '(', ')', ' ']);
+    let mut spellings = asserted.into_iter().chain([from]).filter(is_same).peekable();
+    spellings.peek().is_some() && spellings.all(has_separators)
+}
+
 /// The global numbers that the call was for, from the first to the current one. The target gets
 /// `numbers`, which were `plain` before its translation.
 pub(super) fn way(
@@ -329,4 +343,17 @@ pub(super) fn way(
 fn user_of(value: &str) -> Option<String> {
     let name = NameAddr::from_value(value).ok()?;
     Some(name.uri().ok()?.user_decoded().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_with_separators_is_signed_only_if_its_global_form_is_known() {
+        assert!(has_escaped_translation("8005550199", "(800)555-0199", None));
+        assert!(!has_escaped_translation("18005550199", "1-800-555-0199", Some("+18005550199")));
+        assert!(!has_escaped_translation("18005550199", "+1-800-555-0199", None));
+        assert!(!has_escaped_translation("18005550199", "alice", None));
+    }
 }

@@ -122,20 +122,42 @@ fn caller_uri_of(header: HeaderName, value: &str) -> Option<UriRef<'_>> {
 
 /// The numbers for which the next network may take the user part of a URI.
 fn forms_of(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> SmallVec<[String; 2]> {
-    let translated = |mut number: String| {
-        translate_number(&source.translate_in, field, &mut number);
-        number
-    };
-    let number = translated(bare_user(uri.user().unwrap_or(""), uri.is_phone()).into_owned());
-    let is_global = number.starts_with('+');
-    let mut forms: SmallVec<[String; 2]> = match without_stray_signs(&number) {
-        Some(digits) => smallvec![digits.clone(), translated(digits)],
-        None => smallvec![number],
-    };
+    let user = bare_user(uri.user().unwrap_or(""), uri.is_phone());
+    let mut forms = forms_of_user(source, field, &user);
+    let is_global = translated(source, field, &user).starts_with('+');
     if !is_global && let Some(global) = in_context(uri) {
         forms.push(bare_user(&global, true).into_owned());
     }
     forms
+}
+
+/// The same for a bare user part without a `phone-context`.
+fn forms_of_user(source: &TrunkConfig, field: Field, user: &str) -> SmallVec<[String; 2]> {
+    let number = translated(source, field, user);
+    if let Some(digits) = without_stray_signs(&number) {
+        return smallvec![digits.clone(), translated(source, field, &digits)];
+    }
+    let Some(digits) = without_separators(user) else { return smallvec![number] };
+    let plain = translated(source, field, &digits);
+    // A translation may expect the separators, and the `(0)` of `0049(0)30` is no digit.
+    if number != user || percent_decode(user).contains("(0)") {
+        return smallvec![number, plain];
+    }
+    smallvec![plain]
+}
+
+fn translated(source: &TrunkConfig, field: Field, user: &str) -> String {
+    let mut number = user.to_owned();
+    translate_number(&source.translate_in, field, &mut number);
+    number
+}
+
+/// The digits of a number such as `800-555-0199`; `None` for a name or a number without separators.
+fn without_separators(user: &str) -> Option<String> {
+    Dialled::read(user)?;
+    let text = percent_decode(user.split(';').next().unwrap_or_default());
+    let digits: String = text.chars().filter(|c| c.is_ascii_digit() || *c == '+').collect();
+    (digits.len() < text.len()).then_some(digits)
 }
 
 /// The number in a misspelling such as `++1800…` or `1800…#`, which a signature or a display would
