@@ -131,6 +131,11 @@ fn replace(candidate: &mut Candidate, number: Arc<str>) {
     if let Some(verified) = &mut candidate.findings.identity {
         verified.attestation = None;
     }
+    // A display name can repeat the former number.
+    if !identity::is_nameless(message) {
+        let _ = draft.set_display(Name::From, "");
+    }
+    let _ = draft.set_display(Name::Asserted, "");
     if candidate.sender.trunk.config.users {
         // Colleagues still see the extension.
         candidate.sender.caller_id = Some(number);

@@ -333,3 +333,18 @@ fn rfc4916_an_update_does_not_undo_a_replacement() {
     w.expect(Who::A, "200");
     w.nothing(Who::B);
 }
+
+#[test]
+fn a_replacement_removes_the_display_names() {
+    let mut settings = with(vec![rule("own", foreign(), Replace)]);
+    (settings.pbx.trusted, settings.one.trusted) = (true, true);
+    settings.pbx.caller_id = Some("+49895550".into());
+    let mut w = settings.begin();
+    let asserted = "P-Asserted-Identity: \"+4940777\" <sip:+4940777@x>\n";
+    let invite = invite_text(&mut w, &format!("{asserted}{}", sdp(SDP_A)));
+    let (head, from) = invite.split_once("From: ").unwrap();
+    let (_, rest) = from.split_once('<').unwrap();
+    w.says(Who::A, &format!("{head}From: \"+4940777\" <{rest}"));
+    let sent = text(&w.expect(Who::B, "INVITE"));
+    assert!(!sent.contains("4940777"), "{sent}");
+}
