@@ -233,6 +233,17 @@ impl Screening {
 
     /// The rule that decides about a call. Counts the call once for each rule that has fitted.
     pub fn judge(&self, call: &ScreenedCall<'_>) -> Option<&ScreenRule> {
+        self.decide(call, |count| {
+            count.fetch_add(1, Relaxed);
+        })
+    }
+
+    /// The rule that would decide about a call, which is not counted.
+    pub(super) fn preview(&self, call: &ScreenedCall<'_>) -> Option<&ScreenRule> {
+        self.decide(call, |_| {})
+    }
+
+    fn decide(&self, call: &ScreenedCall<'_>, on_fit: impl Fn(&AtomicU64)) -> Option<&ScreenRule> {
         let mut undecided: SmallVec<[&PresentedNumber; 2]> = call.numbers.iter().collect();
         let mut strictest: Option<&ScreenRule> = None;
         for (rule, count) in &self.rules {
@@ -245,7 +256,7 @@ impl Screening {
             if !has_fitted {
                 continue;
             }
-            count.fetch_add(1, Relaxed);
+            on_fit(count);
             if strictest.is_none_or(|it| it.action.strictness() < rule.action.strictness()) {
                 strictest = Some(rule);
             }

@@ -7,7 +7,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::Table;
 use crate::routing::request::in_context;
-use crate::routing::screening::{PresentedNumber, Screening};
+use crate::routing::screening::{PresentedNumber, ScreenRule, ScreenedCall, Screening};
 use crate::routing::telephone::Dialled;
 use crate::routing::{Field, Hop, Numbers, TrunkConfig, translate_number};
 use crate::servers::Precedence;
@@ -18,6 +18,26 @@ use crate::stir::{Attestation, AttestationPolicy, canonical};
 impl Table {
     pub fn screening(&self) -> &Screening {
         &self.screening
+    }
+
+    /// The rule that would decide about a call with this user part in From, without any lookup or
+    /// verification.
+    pub fn screening_rule_for(
+        &self,
+        source: &TrunkConfig,
+        tenant: Option<&str>,
+        caller: &str,
+    ) -> Option<&ScreenRule> {
+        let presented =
+            |text: String| PresentedNumber { is_own: self.owns_number(source, &text), text };
+        let forms = forms_of_user(source, Field::From, &bare_user(caller, false));
+        self.screening.preview(&ScreenedCall {
+            source,
+            tenant: tenant.map(Into::into),
+            numbers: forms.into_iter().map(presented).collect(),
+            verification: None,
+            answers: &[],
+        })
     }
 
     /// Whether the callers of a trunk own a number: the trunk lists it, or the table of numbers sends its
