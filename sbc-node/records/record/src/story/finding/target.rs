@@ -213,7 +213,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         603 | 607 | 608 => (
             "declined",
             format!("{target} declined the call to {number}.{said}"),
-            "Usual reasons: the called person, or a filter against unwanted calls. A signed caller ID (STIR/SHAKEN) helps with filters.",
+            "Usual reasons: the called person, or a filter against unwanted calls.",
         ),
         404 | 410 | 484 | 485 | 604 => (
             "number",
