@@ -351,7 +351,7 @@ fn a_replacement_removes_the_display_names() {
 
 #[test]
 fn a_preview_names_the_rule_and_counts_no_call() {
-    let w = with(vec![rule("dno", listed(&["+4989123456"]), Refuse)]).begin();
+    let mut w = with(vec![rule("dno", listed(&["+4989123456"]), Refuse)]).begin();
     let table = w.core.routing().table();
     let source = &table.trunk_by_name("pbx").unwrap().config;
     assert_eq!(&*table.screening_rule_for(source, None, "+4989123456").unwrap().name, "dno");
