@@ -102,6 +102,17 @@ fn a_listed_number_is_refused_in_every_spelling_and_header() {
 }
 
 #[test]
+fn separators_do_not_hide_a_national_number_from_the_translation() {
+    for caller in ["800-555-0199", "(800)555-0199", "800.555.0199"] {
+        let mut settings = with(vec![rule("dno", listed(&["+18005550199"]), Refuse)]);
+        let pattern = Regex::new("^1?([2-9][0-9]{9})$").unwrap();
+        settings.pbx.translate_in =
+            vec![Translation { fields: vec![], pattern, when: vec![], replace: "+1$1".into() }];
+        call(settings, caller, "").expect(Who::A, "403");
+    }
+}
+
+#[test]
 fn a_block_answers_603_plus_without_an_announcement() {
     let mut settings = with(vec![rule("spam", listed(&["+4989*"]), Block(REASON.into()))]);
     settings.pbx.audio.announce.other = Some("sorry".into());
@@ -321,4 +332,29 @@ fn rfc4916_an_update_does_not_undo_a_replacement() {
     w.says(Who::A, &update.replace("+4989555", "+4940777"));
     w.expect(Who::A, "200");
     w.nothing(Who::B);
+}
+
+#[test]
+fn a_replacement_removes_the_display_names() {
+    let mut settings = with(vec![rule("own", foreign(), Replace)]);
+    (settings.pbx.trusted, settings.one.trusted) = (true, true);
+    settings.pbx.caller_id = Some("+49895550".into());
+    let mut w = settings.begin();
+    let asserted = "P-Asserted-Identity: \"+4940777\" <sip:+4940777@x>\n";
+    let invite = invite_text(&mut w, &format!("{asserted}{}", sdp(SDP_A)));
+    let (head, from) = invite.split_once("From: ").unwrap();
+    let (_, rest) = from.split_once('<').unwrap();
+    w.says(Who::A, &format!("{head}From: \"+4940777\" <{rest}"));
+    let sent = text(&w.expect(Who::B, "INVITE"));
+    assert!(!sent.contains("4940777"), "{sent}");
+}
+
+#[test]
+fn a_preview_names_the_rule_and_counts_no_call() {
+    let mut w = with(vec![rule("dno", listed(&["+4989123456"]), Refuse)]).begin();
+    let table = w.core.routing().table();
+    let source = &table.trunk_by_name("pbx").unwrap().config;
+    assert_eq!(&*table.screening_rule_for(source, None, "+4989123456").unwrap().name, "dno");
+    assert!(table.screening_rule_for(source, None, "+4989555").is_none());
+    assert_eq!(table.screening().counts().next().unwrap().1, 0);
 }
