@@ -12,7 +12,7 @@ const FIR: u8 = 4;
 
 /// The rest of a compound packet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct Remainder {
     pub(super) len: usize,
     /// The packet has asked for a key frame, but only in a form that was removed.
     pub(super) lacks_key_frame_request: bool,
@@ -25,14 +25,14 @@ pub(super) fn is_filtered(from: &SideState, to: &SideState) -> bool {
 }
 
 /// Removes the feedback messages from a compound packet that are not `understood`.
-pub(super) fn keep_understood(packet: &mut [u8], understood: Feedback) -> Kept {
+pub(super) fn keep_understood(packet: &mut [u8], understood: Feedback) -> Remainder {
     let (mut from, mut to) = (0, 0);
     let (mut has_asked, mut still_asks) = (false, false);
     loop {
         let Some(part @ &[first, kind, ..]) =
             packet.get(from..).and_then(|it| rtp::parts(it).next())
         else {
-            return Kept { len: to, lacks_key_frame_request: has_asked && !still_asks };
+            return Remainder { len: to, lacks_key_frame_request: has_asked && !still_asks };
         };
         let len = part.len();
         let (stays, asks) = match (kind, first & 0x1f) {
@@ -93,7 +93,11 @@ mod tests {
         for (understood, wanted, lacks_key_frame_request) in cases {
             let mut packet = whole.clone();
             let kept = keep_understood(&mut packet, understood);
-            assert_eq!(kept, Kept { len: wanted.len(), lacks_key_frame_request }, "{understood:?}");
+            assert_eq!(
+                kept,
+                Remainder { len: wanted.len(), lacks_key_frame_request },
+                "{understood:?}"
+            );
             assert_eq!(packet[..kept.len], wanted);
         }
         assert_eq!(keep_understood(&mut nack[..9].to_vec(), Feedback::ALL).len, 0, "cut off");

@@ -63,7 +63,7 @@ struct Source {
     ssrc: u32,
     /// The SSRC in the encrypted packets.
     outgoing: u32,
-    /// The plain side's extended sequence numbers are ahead of ours by this much.
+    /// The plain side's extended sequence numbers are this far ahead of our numbers.
     gap: u32,
     window: Window,
     /// The last refused packets.

@@ -290,7 +290,8 @@ pub(super) struct Trunk {
     pub(super) signed_by: Option<Spanned<String>>,
     /// The STIR/SHAKEN attestation of calls from this trunk: `"A"`, the caller is a customer and
     /// may use its number; `"B"`, it is a customer; `"C"`, neither is known; `"auto"`, A for an
-    /// [own number](screening.md#own-numbers) and otherwise B. Default: `"C"`.
+    /// [own number](screening.md#own-numbers) and otherwise B. Default: C, but unlike an explicit
+    /// `"C"`, this does not let the signatures of an untrusted trunk cross.
     pub(super) attestation: Option<Spanned<String>>,
     /// Further [own numbers](screening.md#own-numbers) and blocks of the trunk's callers, such as
     /// `"+4930555*"`. Default: `[]`.

@@ -380,7 +380,7 @@ impl TrunkConfig {
         if self.signed { from.is_transit() } else { !from.users && from.trusted && self.trusted }
     }
 
-    /// Whether the trunk leads to another provider, whose signatures take the place of ours. Attestation C
+    /// Whether the trunk leads to another provider, whose signatures replace our signature. Attestation C
     /// alone does not show that, because it is the default.
     pub fn is_transit(&self) -> bool {
         !self.users

@@ -17,8 +17,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::demand::{answers_with_key, demanded, to_offer};
 use super::passing::{Refusal, Securities};
-use super::{bundle, dtmf, ice, video};
-use crate::b2bua::call::{FormerSecurity, Leg, Negotiation, StreamSide, StreamState};
+use super::{dtmf, ice};
+use crate::b2bua::call::{FormerSecurity, Leg, Negotiation};
 use crate::b2bua::env::Cx;
 use crate::media::{Encryption, MAX_STREAMS, StreamKind, StreamStats};
 use crate::routing::MediaSecurity;
@@ -90,7 +90,7 @@ impl<'s> LegSdp<'s> {
     }
 
     /// Stream `index` in the peer's last SDP.
-    fn remote(&self, index: usize) -> Option<Security> {
+    pub(super) fn remote(&self, index: usize) -> Option<Security> {
         self.remote.as_ref()?.security(index)
     }
 }
@@ -610,7 +610,7 @@ fn role(ours: &Security, theirs: Option<&Security>) -> Role {
 /// it accepts (RFC 4568 §5.1.2), but Teams, Webex and others renumber their lines. Then the suite
 /// decides. If several lines have it, the one without an MKI is meant for us, because we offer
 /// none.
-fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
+pub(super) fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
     let mut pairs = SmallVec::<[(&Crypto, &Crypto); 4]>::new();
     for their in &theirs.keys {
         let same_suite = ours.keys.iter().filter(|our| our.key.suite() == their.key.suite());
@@ -673,48 +673,7 @@ pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Prot
     if is_unchanged(a, b, index) {
         return Default::default();
     }
-    [(a, b), (b, a)].map(|(leg, other)| Protection {
-        bundle: bundle::terms(leg, index),
-        video: video::formats(other, leg, index),
-        ..protection(&leg.local(index).unwrap_or_default(), leg.remote(index).as_ref())
-    })
-}
-
-impl super::media::Media {
-    /// The encryption of each stream on both legs; empty until the call is answered.
-    pub(crate) fn encryptions(&self, a: &Leg, b: Option<&Leg>) -> Vec<[Encryption; 2]> {
-        let Some(b) = b else { return Vec::new() };
-        let streams = &self.streams;
-        // The relay has orders for every call with more than plain RTP.
-        if self.is_plain() {
-            return vec![[Encryption::None; 2]; streams.len()];
-        }
-        let legs = [LegSdp::new(&a.sdp), LegSdp::new(&b.sdp)];
-        let of_stream = |(index, stream): (usize, &StreamState)| {
-            let [a, b] = protections(&legs[0], &legs[1], index);
-            let [of_a, of_b] =
-                [&a, &b].map(|it| streams.get(bundle::transport(it, index)).unwrap_or(stream));
-            [encryption(&legs[0], index, &a, &of_a.a), encryption(&legs[1], index, &b, &of_b.b)]
-        };
-        streams.iter().enumerate().map(of_stream).collect()
-    }
-}
-
-fn encryption(
-    leg: &LegSdp<'_>,
-    index: usize,
-    protection: &Protection,
-    side: &StreamSide,
-) -> Encryption {
-    match &protection.keys {
-        Keys::Sdes(keys) => Encryption::Sdes(keys.ours.suite()),
-        Keys::Dtls { .. } => Encryption::Dtls(side.agreed.as_ref().map(|keys| keys.ours.suite())),
-        Keys::None => {
-            let both = leg.local(index).zip(leg.remote(index));
-            let passed = both.and_then(|(ours, theirs)| agreed_keys(&ours, &theirs));
-            passed.map_or(Encryption::None, |keys| Encryption::EndToEnd(keys.ours.suite()))
-        }
-    }
+    [a, b].map(|leg| protection(&leg.local(index).unwrap_or_default(), leg.remote(index).as_ref()))
 }
 
 /// Adds the result of `Media::encryptions` to the counters of the same streams.

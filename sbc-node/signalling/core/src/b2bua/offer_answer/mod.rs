@@ -20,7 +20,7 @@
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
-//! | `orders.rs`, `formats.rs`, `processing.rs` | the relay's orders, and when it gets them |
+//! | `orders.rs`, `protections.rs`, `formats.rs`, `processing.rs` | the relay's orders, and when it gets them |
 //! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 //! | `media.rs` | the state of all these |
 
@@ -57,6 +57,7 @@ mod peer_network;
 pub(super) mod pickup;
 pub(super) mod preconditions;
 pub(super) mod processing;
+mod protections;
 pub(super) mod release;
 mod review;
 mod rollback;

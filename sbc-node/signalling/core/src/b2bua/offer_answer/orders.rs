@@ -7,6 +7,7 @@ use media_types::{DtmfUse, EventFormat, OwnRtcp, Processing};
 use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
+use super::protections::protections;
 use super::{bit_rates, fax, formats};
 use crate::b2bua::call::Taps;
 use crate::media::{AudioCodec, Play, StreamKind, StreamOrders};
@@ -48,7 +49,7 @@ pub(crate) fn relay_orders(
     let audio: SmallVec<[_; 1]> = (0..streams).map(|index| audio(legs, index)).collect();
     let served = served_stream(legs, &audio);
     for (index, processings) in audio.into_iter().enumerate() {
-        let protections = encryption::protections(&legs[0], &legs[1], index);
+        let protections = protections(legs, index);
         let mut orders = StreamOrders { protections, processings };
         // The relay needs the dynamic payload type of Opus for the MOS. It knows the static ones.
         let mut formats = orders.processings.iter().flat_map(|side| &side.formats);

@@ -9,6 +9,7 @@ use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::orders::{AudioServices, relay_orders};
 use super::passing::{Refusal, Rewrite, Securities};
+use super::protections::protections;
 use crate::b2bua::call::{Leg, OrderBasis, StreamSide, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{
@@ -268,7 +269,7 @@ impl Media {
     fn protect_caller(&mut self, cx: &mut Cx<'_>, a: &Leg) -> Result<(), Refusal> {
         let legs = [a.sdp.in_force(), (None, None)].map(LegSdp::of);
         (0..self.streams.len()).try_for_each(|index| {
-            let [protection, _] = encryption::protections(&legs[0], &legs[1], index);
+            let [protection, _] = protections(&legs, index);
             self.protect(cx, index, Side::A, protection)
         })
     }
