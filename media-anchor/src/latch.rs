@@ -17,10 +17,10 @@
 //! signalled one, media to it goes to the port in SDP. This is a pure state machine without counters
 //! or sockets.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use media_types::Latch;
+use media_types::{Latch, ProvedHosts};
 
 use crate::config::Learning;
 
@@ -104,6 +104,8 @@ enum State {
 #[derive(Clone, Debug, Default)]
 struct Probation {
     incumbent: Option<Incumbent>,
+    /// No source on another host is learnt, except the signalled address.
+    only_host: Option<IpAddr>,
     /// The source of keepalives, and the time of its last one. It receives media until a source of media is
     /// found.
     keepalive: Option<(SocketAddr, Instant)>,
@@ -130,7 +132,7 @@ enum Standing {
     Outdated,
     /// Learnt since the offer/answer, in place of one of those.
     Successor,
-    /// The source of early media. The conversation may come from any other host.
+    /// The source of early media. The conversation may come from another one.
     Early,
 }
 
@@ -184,8 +186,9 @@ impl SideLatch {
         };
     }
 
-    /// The call is answered, so the source of early media may give way to another one.
-    pub(crate) fn answered(&mut self) {
+    /// The call is answered, so the source of early media may give way to another one. If SDP or SIP has
+    /// named its host, only the signalled address or that host may follow it: the callee may just be muted.
+    pub(crate) fn answered(&mut self, proved: ProvedHosts) {
         let Some(addr) = self.learnt().filter(|_| self.signalled.is_some()) else { return };
         let is_heard = match &self.state {
             State::Learning(probation) => probation.sender().is_some(),
@@ -194,7 +197,11 @@ impl SideLatch {
         if is_heard {
             self.early = Some(addr);
             let incumbent = Some(Incumbent { addr, standing: Standing::Early, heard: None });
-            self.state = State::Learning(Box::new(Probation { incumbent, ..Probation::default() }));
+            let host = Some(addr.ip());
+            let is_named = proved.contains(&host) || self.signalled.map(|it| it.ip()) == host;
+            let only_host = if is_named { host } else { None };
+            let probation = Probation { incumbent, only_host, ..Probation::default() };
+            self.state = State::Learning(Box::new(probation));
         }
     }
 
@@ -268,7 +275,9 @@ impl SideLatch {
                     };
                 }
                 let rival = probation.incumbent.filter(|_| !from_signalled);
-                let is_excluded = rival.is_some_and(|known| known.excludes(src));
+                let is_excluded = rival.is_some_and(|known| known.excludes(src))
+                    || (!from_signalled
+                        && probation.only_host.is_some_and(|host| host != src.ip()));
                 if is_excluded || !usable(src) || !may_be(mode, self.signalled, src) {
                     return Judgement::Stranger;
                 }
@@ -315,7 +324,10 @@ impl SideLatch {
     pub(crate) fn may_move_to(&self, src: SocketAddr, usable: impl Fn(SocketAddr) -> bool) -> bool {
         let is_other = match &self.state {
             State::Closed => false,
-            State::Learning(probation) => probation.incumbent.is_some_and(|it| it.excludes(src)),
+            State::Learning(probation) => {
+                probation.incumbent.is_some_and(|it| it.excludes(src))
+                    || probation.only_host.is_some_and(|host| host != src.ip())
+            }
             State::Latched { addr } => *addr != src,
         };
         is_other && may_be(self.mode.unwrap_or(Mode::Off), self.signalled, src) && usable(src)

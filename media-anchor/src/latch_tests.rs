@@ -126,9 +126,9 @@ fn a_learnt_source_gives_way_to_the_signalled_one_at_any_time() {
 
 #[test]
 fn the_conversation_may_come_from_another_host_than_early_media() {
-    for (mode, ringback) in [(Mode::Auto, 1), (Mode::Auto, 2), (Mode::Force, 2)] {
+    for (mode, ringback) in [(Mode::Auto, 2), (Mode::Force, 2)] {
         let mut bench = Bench::latched(mode, ringback);
-        bench.latch.answered();
+        bench.latch.answered([None; 2]);
         assert_eq!(bench.latch.destination(), Some(addr(ringback)), "no gap at the answer");
         assert_eq!(bench.at(5_000, ringback), Judgement::Accept, "still in flight");
         let judgements: Vec<_> = (1..200).map(|n| bench.at(5_000 + n * 20, 3)).collect();
@@ -143,7 +143,7 @@ fn the_conversation_may_come_from_another_host_than_early_media() {
 fn a_third_party_cannot_use_the_answer_to_replace_a_source_that_goes_on() {
     for (mode, source) in [(Mode::Auto, 1), (Mode::Auto, 2), (Mode::Force, 2)] {
         let mut bench = Bench::latched(mode, source);
-        bench.latch.answered();
+        bench.latch.answered([None; 2]);
         for n in 0..500 {
             // It sends a burst before each packet of the endpoint, also before the first one.
             for _ in 0..5 {
@@ -160,10 +160,27 @@ fn a_third_party_cannot_use_the_answer_to_replace_a_source_that_goes_on() {
 }
 
 #[test]
+fn a_silent_callee_whose_host_is_named_by_sdp_or_sip_gives_way_only_to_that_host() {
+    for (mode, source) in [(Mode::Auto, 1), (Mode::Force, 1), (Mode::Auto, 2), (Mode::Force, 2)] {
+        let mut bench = Bench::latched(mode, source);
+        bench.latch.answered([Some(addr(2).ip()), None]);
+        for n in 0..500 {
+            assert_eq!(bench.at(5_000 + n * 20, 3), Judgement::Stranger, "{mode:?}");
+        }
+        let other_port = SocketAddr::new(addr(source).ip(), 5_000);
+        for n in 0..200 {
+            let now = bench.start + Duration::from_millis(20_000 + u64::from(n) * 20);
+            bench.latch.packet(now, other_port, Some((9, n)), &CONFIG, |_| true);
+        }
+        assert_eq!(bench.latch.settled(), Some(other_port), "{mode:?}");
+    }
+}
+
+#[test]
 fn the_source_of_early_media_gets_its_place_back_after_a_pause() {
     for pause_packets in [20, 500] {
         let mut bench = Bench::latched(Mode::Force, 2);
-        bench.latch.answered();
+        bench.latch.answered([None; 2]);
         for n in 0..pause_packets {
             bench.at(5_000 + n * 20, 3);
         }

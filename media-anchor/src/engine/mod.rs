@@ -501,11 +501,7 @@ impl Engine {
                 let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
                 streams.for_each(Stream::settle);
             }
-            Command::Answered { id } => {
-                let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
-                streams.for_each(|stream| stream.side_mut(Side::B).latch.answered());
-                self.changed(now, id);
-            }
+            Command::Answered { id } => self.end_early_media(now, id),
             Command::ProveHosts { id, side, hosts } => self.prove_hosts(now, id, side, hosts),
             Command::SwapTransport { id, streams, side } => self.swap_transport(id, streams, side),
             Command::KeyFrame { id, stream, side } => {
@@ -618,6 +614,13 @@ impl Engine {
             self.continue_handshake(now, id, index, side);
         }
         self.watch_fax(now, id, index);
+        self.changed(now, id);
+    }
+
+    fn end_early_media(&mut self, now: Instant, id: SessionId) {
+        let Some(session) = self.session_mut(id) else { return };
+        let [_, proved] = session.proved_hosts;
+        session.streams_mut().for_each(|stream| stream.side_mut(Side::B).latch.answered(proved));
         self.changed(now, id);
     }
 

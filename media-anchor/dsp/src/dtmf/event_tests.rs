@@ -303,7 +303,8 @@ proptest! {
             Sent { at_ms, marker, timestamp: timestamp >> (at_ms % 32), payload }
         });
         let digits = read(EventFormat { clock_hz, ..PHONE }, &Vec::from_iter(sent));
-        prop_assert!(digits.iter().all(|digit| digit.code < 16));
+        // 16 is the hook flash.
+        prop_assert!(digits.iter().all(|digit| digit.code <= 16));
     }
 }
 

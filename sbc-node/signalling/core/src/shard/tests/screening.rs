@@ -103,9 +103,10 @@ fn a_listed_number_is_refused_in_every_spelling_and_header() {
 
 #[test]
 fn separators_do_not_hide_a_national_number_from_the_translation() {
+    let pattern = Regex::new("^1?([2-9][0-9]{9})$").unwrap();
     for caller in ["800-555-0199", "(800)555-0199", "800.555.0199"] {
         let mut settings = with(vec![rule("dno", listed(&["+18005550199"]), Refuse)]);
-        let pattern = Regex::new("^1?([2-9][0-9]{9})$").unwrap();
+        let pattern = pattern.clone();
         settings.pbx.translate_in =
             vec![Translation { fields: vec![], pattern, when: vec![], replace: "+1$1".into() }];
         call(settings, caller, "").expect(Who::A, "403");
