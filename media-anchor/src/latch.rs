@@ -253,7 +253,7 @@ impl SideLatch {
             State::Latched { addr } if from_signalled && addr.ip() == src.ip() => Judgement::Accept,
             // A private address in SDP is easy to guess and to forge.
             State::Latched { .. } if from_signalled && mode == Mode::Force => Judgement::Accept,
-            // Until now, a media server has sent that SDP does not name.
+            // The address in SDP replaces a learnt source, such as a media server that played music.
             State::Latched { .. } if from_signalled => self.latch(src),
             State::Latched { .. } => Judgement::Stranger,
             State::Learning(probation) => {
@@ -299,7 +299,7 @@ impl SideLatch {
         }
     }
 
-    /// Takes a keepalive from a host that SIP has proved: STUN, RTCP or any other datagram that is not media
+    /// Takes a keepalive from the IP address of the SIP peer: STUN, RTCP or any other datagram that is not media
     /// (RFC 6263 §4). An endpoint that only receives opens its NAT with these. Returns whether it was learnt.
     pub(crate) fn keepalive(&mut self, now: Instant, src: SocketAddr) -> bool {
         let may_learn = !self.trusts_sdp() && !self.is_signalled_host(src);

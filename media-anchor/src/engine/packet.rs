@@ -207,7 +207,7 @@ impl Engine {
         }
     }
 
-    /// Latches the source of a datagram that is not media, if SIP has proved its host.
+    /// Latches the source of a datagram that is not media, if it comes from the IP address of the SIP peer.
     fn learn_from_keepalive(&mut self, now: Instant, at: At, src: SocketAddr) {
         let Some(session) = self.sessions.get_mut(at.slot as usize) else { return };
         let hosts = session.proved_hosts.get(slot(at.side));

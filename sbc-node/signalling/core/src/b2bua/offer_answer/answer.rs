@@ -118,7 +118,7 @@ impl Media {
         rewrite.transport = self.group_ports(p.from.other(), p.reader);
         video::restore_numbers(sdp, &rewrite.securities, p);
         let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
-        // The protection of a leg follows from our SDP, so one that we cannot read again must not count.
+        // The SRTP keys of a leg are parsed from our own SDP later. If that failed, media would be unencrypted.
         if sdp.is_too_long() {
             return Err(not_acceptable("SDP Too Large"));
         }
