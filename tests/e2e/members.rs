@@ -136,9 +136,9 @@ fn tokens(three: &Three) {
     assert!(said.contains(unknown), "{said}");
     let said = refused(node, &join("d4", "n2", &good));
     assert!(said.contains("conflicts with the present state"), "the name of a living node: {said}");
-    let said = done(node, &join("d4", "n4", &good));
+    let said = done(node, &join("d4", "n4", &good).replace("--within 1 ", "--within 60 "));
     assert!(said.starts_with("node 4 in "), "{said}");
-    assert_eq!(names(node), ["n1", "n2", "n3", "n4"]);
+    wait_for("four members", LONG, || (names(node) == ["n1", "n2", "n3", "n4"]).then_some(()));
     let said = refused(node, &join("d5", "n5", &good));
     assert!(said.contains(unknown), "used: {said}");
     let said = refused(node, &join("d4", "n4", &good));

@@ -203,8 +203,9 @@ fn a_removed_ordinal_leaves_and_a_reborn_one_is_a_member_again() {
             wait_for(&format!("two members, as node {number} sees it"), LONG, || {
                 (names(&three, number) == ["n1", "n2"]).then_some(())
             });
-            let status = three.node(number).ctl("cluster status");
-            assert_eq!(status["quorum"], true, "two of two are a majority");
+            wait_for("two of two to be a majority", LONG, || {
+                (three.node(number).ctl("cluster status")["quorum"] == true).then_some(())
+            });
         }
         load.heard_again();
         load.end(&three);
@@ -395,7 +396,11 @@ fn the_leg_whose_address_died_with_its_node_is_reinvited_and_audio_goes_both_way
     hosts.talk();
     let owner = hosts.holder();
     assert_eq!(hosts.to_callee.ip().to_string(), format!("10.2.0.1{owner}"));
+    // Skips retransmissions of the INVITE, which a slow answer causes.
+    hosts.callee.ask("OPTIONS", "sbc", "10.2.0.11", "");
     let mut node = hosts.nodes[owner - 1].take().expect("it runs");
+    // The log is ordered: once this later write is committed, so is the call.
+    node.join_token();
     node.proc.signal(Signal::SIGKILL);
     node.proc.wait(LONG);
     hosts.to_callee = hosts.callee.answer(address(CALLEE_RTP), Direction::Both);

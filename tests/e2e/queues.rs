@@ -143,7 +143,7 @@ fn a_browser_and_baresip_take_the_callers_of_a_queue() {
     let bob = Baresip::start_as(&edge.net.ns("home"), edge.dir.path(), &phone, account, "");
     second.follow_until_it_hears(CALLEE_HZ);
     bob.wait_hears(1, LONG);
-    assert_eq!(states(&edge.node), ["talking"; 2]);
+    wait_for("both agents to talk", LONG, || (states(&edge.node) == ["talking"; 2]).then_some(()));
 
     for caller in [&mut first, &mut second] {
         caller.hang_up();

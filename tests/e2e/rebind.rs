@@ -34,6 +34,8 @@ fn orphaned(over: Over) -> (Shared, Agent) {
     let mut shared = if over == Over::Tcp { Shared::new(PHONES) } else { Shared::secure(PHONES) };
     let (gone, mut caller) = call(&shared, over);
     let mut first = shared.nodes.remove(0);
+    // The log is ordered: once this later write is committed, so is the call.
+    first.join_token();
     first.proc.signal(Signal::SIGKILL);
     first.proc.wait(LONG);
     drop(gone);
@@ -191,7 +193,7 @@ fn a_trunks_new_connection_is_used_by_the_calls_of_every_shard() {
     let trunks = TRUNKS.replacen("peers = ", "symmetric = true\npeers = ", 1);
     let shared = Shared::new(&trunks);
     let node = shared.node(1);
-    let inside = phone::Phone::new(socket_in(&shared.net.ns("in"), "10.2.0.10:5060"));
+    let inside = phone::Phone::without_repeats(socket_in(&shared.net.ns("in"), "10.2.0.10:5060"));
     let mut peer = Phone::open(&shared, "10.1.0.11", Over::Tcp);
     let sbc = "sip:1234@10.1.0.11";
     let mut calls = Vec::new();
@@ -201,7 +203,10 @@ fn a_trunks_new_connection_is_used_by_the_calls_of_every_shard() {
         assert!(number < CALLS_MAX, "all of one shard");
         peer.send(&of_trunk("INVITE", sbc, number, &format!("<{sbc}>"), SDP));
         calls.push(taken(&inside));
-        let answer = std::iter::repeat_with(|| peer.next()).find(|m| !m.starts_with("SIP/2.0 1"));
+        // The 200 of the call before is repeated if its ACK is late.
+        let call_id = format!("trunk-{number}");
+        let answer = std::iter::repeat_with(|| peer.next())
+            .find(|m| !m.starts_with("SIP/2.0 1") && header(m, "Call-ID") == call_id);
         let answer = answer.expect("an answer");
         assert!(answer.starts_with("SIP/2.0 200 "), "{answer}");
         peer.send(&of_trunk("ACK", contact(&answer), number, header(&answer, "To"), ""));

@@ -163,9 +163,10 @@ fn the_state_of_each_release_opens_and_its_calls_get_the_same_cdr_fields_and_met
             (listed.len() == count).then_some(listed)
         });
         for kind in ["registrations", "users", "bans"] {
-            let listed = node.ctl(&format!("{kind} list")).to_string();
             for name in texts(&stored[kind]) {
-                assert!(listed.contains(name), "{name} is not among the {kind}: {listed}");
+                wait_for(&format!("{name} among the {kind}"), LONG, || {
+                    node.ctl(&format!("{kind} list")).to_string().contains(name).then_some(())
+                });
             }
         }
         for number in texts(&stored["history"]) {

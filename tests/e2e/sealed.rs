@@ -94,6 +94,9 @@ fn srtp_keys_are_sealed_and_move_with_their_call() {
     });
     assert_eq!((&record["status"], &record["cause"]), (&200.into(), &"media-security".into()));
     assert!(record["answered"].is_string(), "{record}");
-    let lost: f64 = shared.nodes.iter().map(|n| n.sum("sbc_cluster_keys_lost_total")).sum();
+    let lost = wait_for("the lost keys to be counted", LONG, || {
+        let lost: f64 = shared.nodes.iter().map(|n| n.sum("sbc_cluster_keys_lost_total")).sum();
+        (lost > 0.0).then_some(lost)
+    });
     assert_eq!(lost, 1.0);
 }

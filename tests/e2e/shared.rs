@@ -98,6 +98,14 @@ impl Shared {
         sbc_tests::net::wait_listening(&self.net.ns(side), 5060);
     }
 
+    /// Waits until a node has the one contact that another node has written. Its shard gets that after the count.
+    fn wait_knows_phone(&self, number: usize) {
+        wait_for(&format!("n{number} to know the phone"), LONG, || {
+            let is_followed = self.metric(number, "sbc_cluster_bindings_followed_total") >= 1;
+            (is_followed && self.node(number).ctl("registrations list")["total"] == 1).then_some(())
+        });
+    }
+
     fn cdrs(&self) -> usize {
         self.nodes.iter().map(|node| node.cdrs().len()).sum()
     }
@@ -252,8 +260,11 @@ fn a_request_of_a_call_without_a_row_reaches_the_node_that_made_its_tag() {
 pub(crate) const SDP: &str = "v=0\r\no=alice 1 1 IN IP4 192.168.1.5\r\ns=-\r\nc=IN IP4 192.168.1.5\r\n\
     t=0 0\r\nm=audio 4000 RTP/AVP 8\r\na=rtpmap:8 PCMA/8000\r\n";
 
-/// Sends an INVITE for alice through `node`; returns the final status.
-fn call(shared: &Shared, node: &str, number: u32) -> u16 {
+/// The time for a call that is tried again if it has no final response.
+const ONE_TRY: Duration = Duration::from_secs(2);
+
+/// Sends an INVITE for alice through `node`; returns the final status, or 0 after `limit`.
+fn call(shared: &Shared, node: &str, number: u32, limit: Duration) -> u16 {
     let caller = phone::Phone::new(socket_in(&shared.net.ns("in"), "10.2.0.10:5060"));
     let invite = format!(
         "INVITE sip:alice@{node} SIP/2.0\r\n\
@@ -265,8 +276,10 @@ fn call(shared: &Shared, node: &str, number: u32) -> u16 {
         SDP.len()
     );
     caller.send(format!("{node}:5060"), &invite);
-    let mut messages = std::iter::from_fn(|| caller.next(Duration::from_secs(2)));
-    messages.find(|(text, _)| is_final(text)).and_then(|(text, _)| status(&text)).unwrap_or(0)
+    // The responses of earlier calls get no ACK, and so are repeated.
+    let call_id = format!("call-{number}");
+    let answer = caller.find(limit, |text| is_final(text) && header(text, "Call-ID") == call_id);
+    answer.and_then(|(text, _)| status(&text)).unwrap_or(0)
 }
 
 /// A phone registers at one node and is called through another: the INVITE uses the first node's
@@ -279,9 +292,7 @@ fn a_phone_on_one_nodes_connection_is_called_by_another() {
     let mut shared = Shared::new(PHONES);
     let mut phone = Phone::register(&shared, "10.1.0.11");
     for number in [2, 3] {
-        wait_for("the others to know the phone", LONG, || {
-            (shared.metric(number, "sbc_cluster_bindings_followed_total") >= 1).then_some(())
-        });
+        shared.wait_knows_phone(number);
     }
     let caller = shared.sipp("in", "caller", "uac-call.xml", "-m 1 -d 200 -s alice 10.2.0.12:5060");
     let invite = phone.next();
@@ -306,7 +317,7 @@ fn a_phone_on_one_nodes_connection_is_called_by_another() {
     for node in ["10.2.0.12", "10.2.0.13"] {
         wait_for("the phone to be known as gone", LONG, || {
             number += 1;
-            (call(&shared, node, number) == 480).then_some(())
+            (call(&shared, node, number, ONE_TRY) == 480).then_some(())
         });
     }
 }
@@ -340,9 +351,8 @@ fn a_phone_may_register_again_by_another_node() {
     };
     let first = register("10.1.0.11", 1, 600);
     assert!(first.starts_with("SIP/2.0 200 "), "{first}");
-    wait_for("n2 to know the phone", LONG, || {
-        (shared.metric(2, "sbc_cluster_bindings_followed_total") >= 1).then_some(())
-    });
+    shared.wait_knows_phone(2);
+    shared.wait_knows_phone(3);
     // An older request does not undo a newer one that another node received.
     let old = register("10.1.0.12", 1, 0);
     assert!(old.starts_with("SIP/2.0 500 "), "{old}");
@@ -357,7 +367,7 @@ fn a_phone_may_register_again_by_another_node() {
     for node in ["10.2.0.11", "10.2.0.12", "10.2.0.13"] {
         wait_for("the phone to be gone", LONG, || {
             number += 1;
-            (call(&shared, node, number) == 480).then_some(())
+            (call(&shared, node, number, ONE_TRY) == 480).then_some(())
         });
     }
 }
@@ -391,18 +401,16 @@ fn a_phone_over_udp_is_called_through_others_after_its_node_died() {
     let phone = Responder::start(socket, busy);
     let last_caller = || phone.received("INVITE ").pop().expect("a call").1.ip().to_string();
     for number in [2, 3] {
-        wait_for("the others to know the phone", LONG, || {
-            (shared.metric(number, "sbc_cluster_bindings_followed_total") >= 1).then_some(())
-        });
+        shared.wait_knows_phone(number);
     }
-    assert_eq!(call(&shared, "10.2.0.12", 1), 486);
+    assert_eq!(call(&shared, "10.2.0.12", 1, LONG), 486);
     assert_eq!(last_caller(), "10.1.0.12");
 
     let mut first = shared.nodes.remove(0);
     first.proc.signal(Signal::SIGKILL);
     first.proc.wait(LONG);
     for (number, node) in [(2, "12"), (3, "13")] {
-        assert_eq!(call(&shared, &format!("10.2.0.{node}"), number), 486, "through {node}");
+        assert_eq!(call(&shared, &format!("10.2.0.{node}"), number, LONG), 486, "through {node}");
         assert_eq!(last_caller(), format!("10.1.0.{node}"));
     }
 }

@@ -10,6 +10,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use sbc_kit::eventually;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::can_make_namespaces;
 use sbc_tests::net::Net;
@@ -82,7 +83,9 @@ fn hear(a: (&Agent, &str, SocketAddr), b: (&Agent, &str, SocketAddr)) {
         one.send();
         other.send();
     }
-    assert!(one.receive().is_some() && other.receive().is_some(), "audio in both directions");
+    for end in [one, other] {
+        eventually("audio in both directions", || end.receive());
+    }
 }
 
 #[test]
@@ -114,6 +117,8 @@ fn phones_of_three_networks_call_each_other() {
     hear((&anna, "10.1.0.10:4000", in_office), (&ben, "10.2.0.10:4000", at_home));
     anna.bye();
     ben.gone(Duration::from_secs(10));
+    // The next call may be on another shard, whose CDR must not come first.
+    node.wait_cdrs(1);
 
     // From home to the browser.
     ben.invite("alice", address("10.2.0.10:4002"));

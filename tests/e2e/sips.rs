@@ -11,7 +11,7 @@ use sbc_kit::dialog::Dialog;
 use sbc_kit::message::{credentials, header, read_message, response};
 use sbc_tests::can_make_namespaces;
 use sbc_tests::capture::Capture;
-use sbc_tests::net::exchange;
+use sbc_tests::net::exchange_within;
 
 use crate::edge::Edge;
 
@@ -183,7 +183,8 @@ fn rfc5630_a_phone_in_the_clear_is_no_way_for_a_sips_call() {
              Call-ID: clear\r\nCSeq: {seq} REGISTER\r\nContact: <{contact}>\r\n{more}\
              Content-Length: 0\r\n\r\n"
         );
-        let answer = exchange(&out, "10.1.0.10:5066", "10.1.0.1:5060", text.as_bytes());
+        let answer =
+            exchange_within(LIMIT, &out, "10.1.0.10:5066", "10.1.0.1:5060", text.as_bytes());
         String::from_utf8(answer).expect("text")
     };
     let authorized = |contact: &str, seq: u32| {
@@ -205,7 +206,8 @@ fn rfc5630_a_phone_in_the_clear_is_no_way_for_a_sips_call() {
                    Via: SIP/2.0/UDP 10.1.0.10:5067;branch=z9hG4bKm;rport\r\nMax-Forwards: 70\r\n\
                    From: <sip:bob@example.com>;tag=b\r\nTo: <sips:alice@example.com>\r\n\
                    Call-ID: m\r\nCSeq: 1 MESSAGE\r\nContent-Length: 0\r\n\r\n";
-    let answer = exchange(&out, "10.1.0.10:5067", "10.1.0.1:5060", message.as_bytes());
+    let answer =
+        exchange_within(LIMIT, &out, "10.1.0.10:5067", "10.1.0.1:5060", message.as_bytes());
     let refused = String::from_utf8(answer).expect("text");
     assert!(refused.starts_with("SIP/2.0 480"), "{refused}");
     assert_eq!(header(&refused, "Warning"), "380 10.1.0.1 \"SIPS Not Allowed\"");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use media_crypto::stun::{self, BINDING_REQUEST, BINDING_SUCCESS, Message, Writer};
 use sbc_kit::again;
 use sbc_kit::message::credentials;
-use sbc_tests::net::{exchange, socket_in};
+use sbc_tests::net::{exchange, exchange_within, socket_in};
 use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::edge::Edge;
@@ -43,14 +43,14 @@ fn rfc8489_a_client_behind_a_nat_learns_its_public_address() {
     let request = Writer::new(BINDING_REQUEST, [1; 12]).finish(None);
     for port in [3478, 3479] {
         let to = format!("10.1.0.1:{port}");
-        let answer = exchange(&home, "192.168.7.10:5070", &to, &request);
+        let answer = exchange_within(LIMIT, &home, "192.168.7.10:5070", &to, &request);
         assert_eq!(mapped(&answer).ip().to_string(), "10.1.0.2", "the NAT's");
         let transaction = Message::parse(&answer).map(|message| message.transaction);
         assert_eq!(transaction, Some([1; 12]), "with FINGERPRINT, from {to}");
     }
     // An unknown attribute that must be understood gets a 420 that names it.
     let odd = [&[0, 1, 0, 8][..], &request[4..20], &[0, 0x24, 0, 4, 1, 2, 3, 4]].concat();
-    let refused = exchange(&home, "192.168.7.10:5071", "10.1.0.1:3478", &odd);
+    let refused = exchange_within(LIMIT, &home, "192.168.7.10:5071", "10.1.0.1:3478", &odd);
     assert_eq!(refused[..2], [1, 0x11]);
     assert_eq!(refused[24..28], [0, 0, 4, 20]);
     assert!(refused.ends_with(&[0, 0x0a, 0, 2, 0, 0x24, 0, 0]), "{refused:?}");
@@ -64,10 +64,13 @@ fn rfc8489_a_client_behind_a_nat_learns_its_public_address() {
     for _ in 0..200 {
         flood.send_to(&request, "10.1.0.1:3478").expect("send");
     }
+    let count = |result: &str| edge.node.metric("sbc_stun_server_datagrams", result);
+    wait_for("the flood to be counted", LIMIT, || {
+        (count("answered") + count("limited") >= 2 + 200).then_some(())
+    });
     let answered = std::iter::from_fn(|| again(|| flood.recv(&mut [0; 64])).ok()).count();
     assert!((10..=20).contains(&answered), "{answered} of 200");
-    mapped(&exchange(&home, "192.168.7.10:5074", "10.1.0.1:3478", &request));
-    let count = |result: &str| edge.node.metric("sbc_stun_server_datagrams", result);
+    mapped(&exchange_within(LIMIT, &home, "192.168.7.10:5074", "10.1.0.1:3478", &request));
     assert_eq!((count("unknown-attribute"), count("malformed"), count("unsent")), (1, 1, 0));
     assert_eq!(count("answered"), 3 + answered as u64);
     assert_eq!(count("limited"), 200 - answered as u64);
@@ -132,15 +135,15 @@ fn rfc5626_a_phone_behind_nat_is_kept_alive_by_stun_until_it_is_silent() {
     assert_eq!(total(), 1);
     // The request comes from the SBC's SIP port, through the NAT, and the phone
     // answers it like any other.
-    let mut last = Vec::new();
+    let mut last: Vec<u8> = Vec::new();
     for _ in 0..3 {
-        let (request, from) = phone.receive(stun::is_stun);
+        // Each is a transaction of its own, whose request is repeated if the answer is late.
+        let (request, from) = phone.receive(|data| stun::is_stun(data) && data != last.as_slice());
         assert_eq!(from.to_string(), SBC);
         assert_eq!(
             (&request[..2], request[20..24].to_vec()),
             (&[0, 1][..], vec![0x80, 0x28, 0, 4])
         );
-        assert_ne!(request, last, "each is a transaction of its own");
         let answer = success(&request, from);
         phone.socket.send_to(&answer, from).expect("send");
         last = request;

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use sbc_kit::message::{credentials, cseq, header, is_final, response};
 use sbc_kit::phone::{self, Responder};
 use sbc_tests::baresip::{Baresip, Phone};
-use sbc_tests::net::{Net, exchange, socket_in, wait_listening};
+use sbc_tests::net::{Net, exchange, exchange_within, socket_in, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
 use sbc_tests::sipp::Sipp;
@@ -121,7 +121,8 @@ impl Core {
              Call-ID: {n}\r\nCSeq: 1 OPTIONS\r\nMax-Forwards: 70\r\nContent-Length: 0\r\n\r\n",
         );
         let ns = self.net.ns("core");
-        let answer = exchange(&ns, "10.4.0.10:5090", "10.4.0.10:5060", message.as_bytes());
+        let answer =
+            exchange_within(SOON, &ns, "10.4.0.10:5090", "10.4.0.10:5060", message.as_bytes());
         let answer = String::from_utf8_lossy(&answer).into_owned();
         assert!(answer.starts_with("SIP/2.0"), "{answer}\n{}", self.kamailio.0.output());
         !answer.starts_with("SIP/2.0 404")
@@ -352,8 +353,11 @@ impl Registrar {
         }))
     }
 
+    /// Each request once, however often it was repeated.
     fn heard(&self) -> Vec<ReceivedRegister> {
-        self.0.received("").iter().map(|(text, _)| ReceivedRegister::read(text)).collect()
+        let mut all = self.0.received("");
+        all.dedup();
+        all.iter().map(|(text, _)| ReceivedRegister::read(text)).collect()
     }
 }
 

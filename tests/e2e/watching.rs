@@ -100,6 +100,8 @@ fn a_watched_extension_still_shows_after_the_node_was_killed() {
 
     three.kill(owner);
     three.survivor(owner);
+    // Skips retransmissions of the first NOTIFY, which a slow answer causes.
+    phone.sip.find(Duration::ZERO, |_| false);
     let second = pbx.asks(&notify(2), &phone, "NOTIFY");
     assert!(cseq(&second).0 > cseq(&first).0, "{second}");
     phone.answers(&second, "");
@@ -176,7 +178,7 @@ fn a_phone_watches_a_presence_server_through_a_node_that_restarts() {
     publisher.sip.send(publisher.sbc, &publish);
     let mut notify = phone.hears("NOTIFY");
     // The server repeats the first state if the node was killed before it had passed the phone's 200 on.
-    if header(&notify, "Content-Length") == header(&first, "Content-Length") {
+    while header(&notify, "Content-Length") == header(&first, "Content-Length") {
         phone.answers(&notify, "");
         notify = phone.hears("NOTIFY");
     }

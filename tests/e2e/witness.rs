@@ -96,11 +96,15 @@ fn calls_outlive_the_loss_of_each_of_two_nodes_and_a_far_witness() {
     assert!(said.contains("this member is a witness, but its file has witness = false"), "{said}");
     let status = three.node(last).ctl("cluster status");
     assert_eq!(status["nodes"][holder - 1]["role"], "learner");
-    assert_eq!(status["quorum"], true);
+    wait_for("the quorum", LONG, || {
+        (three.node(last).ctl("cluster status")["quorum"] == true).then_some(())
+    });
     three.nodes[holder - 1] = Some(three.start(holder));
     three.restart(WITNESS);
     load.end(&three);
-    assert_eq!(three.probe(WITNESS, "/readyz").get(..3), Some("200"));
+    wait_for("the witness to be ready", LONG, || {
+        three.probe(WITNESS, "/readyz").starts_with("200").then_some(())
+    });
 
     three.node(WITNESS).order("cluster leave");
     wait_for("two members", LONG, || {
