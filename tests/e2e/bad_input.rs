@@ -4,20 +4,18 @@ use std::time::Duration;
 
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::can_make_namespaces;
-use sbc_tests::net::exchange;
+use sbc_tests::net::exchange_within;
 
 const LONG: Duration = Duration::from_secs(30);
+/// The wait for an answer that may not come.
+const SHORT: Duration = Duration::from_secs(2);
 
 /// Sends a datagram from the outside host's address; returns the status line of the answer.
-fn status_of(bed: &Bed, message: &str) -> String {
-    status_from(bed, 5099, message)
-}
-
-fn status_from(bed: &Bed, port: u16, message: &str) -> String {
+fn status_from(bed: &Bed, port: u16, message: &str, limit: Duration) -> String {
     let to = format!("{}:5060", bed.plan.advertised);
     let from = format!("{}:{port}", bed.plan.out);
-    let message = message.replace('\n', "\r\n").replace("@OUT@", bed.plan.out);
-    let answer = exchange(&bed.net.ns("out"), &from, &to, message.as_bytes());
+    let message = message.replace('\n', "\r\n").replace("@OUT@:5099", &from);
+    let answer = exchange_within(limit, &bed.net.ns("out"), &from, &to, message.as_bytes());
     let text = String::from_utf8_lossy(&answer).into_owned();
     text.lines().next().unwrap_or_default().to_owned()
 }
@@ -88,8 +86,9 @@ fn each_malformed_request_gets_its_answer() {
             "SIP/2.0 505",
         ),
     ];
-    for (message, expected) in &cases {
-        let status = status_of(&bed, message);
+    // Each case has its own port, because the refusal of an INVITE is repeated.
+    for ((message, expected), port) in cases.iter().zip(5_100..) {
+        let status = status_from(&bed, port, message, LONG);
         let sdp = message.contains("nonsense");
         assert!(
             status.starts_with(expected) || (sdp && status.starts_with("SIP/2.0 488")),
@@ -99,7 +98,7 @@ fn each_malformed_request_gets_its_answer() {
     // Junk gets no answer, and the node continues.
     for junk in ["", "\n\n", "\0\0\0\0", "GET / HTTP/1.1\n\n", "SIP/2.0 200 OK\n\n", "INVITE"] {
         // Use another port: the answer to an INVITE refused above may be repeated.
-        assert_eq!(status_from(&bed, 5098, junk), "", "junk {junk:?} was answered");
+        assert_eq!(status_from(&bed, 5098, junk, SHORT), "", "junk {junk:?} was answered");
     }
     let callee = bed.callee("uas-answer.xml", "-m 1");
     let caller = bed.caller("uac-call.xml", "-m 1 -d 200");
@@ -120,7 +119,8 @@ fn an_unknown_source_gets_403_or_silence() {
         let mut bed = Bed::new(V4, &format!("\n[sip]\nunknown-source = \"{policy}\"\n"));
         sbc_tests::net::ip(&format!("-n {} addr add 10.1.0.66/24 dev to-sbc", bed.net.ns("out")));
         bed.plan.out = "10.1.0.66";
-        let status = status_of(&bed, invite);
+        let limit = if expected.is_empty() { SHORT } else { LONG };
+        let status = status_from(&bed, 5099, invite, limit);
         assert!(
             if expected.is_empty() { status.is_empty() } else { status.starts_with(expected) },
             "{policy}: {status:?}"
@@ -148,11 +148,11 @@ fn a_flooding_stranger_is_banned_and_calls_go_on() {
                  Call-ID: o{n}\nCSeq: 1 OPTIONS\n\n"
             )
         };
-        let ask = |n: usize| {
+        let ask = |n: usize, limit: Duration| {
             let message = options(n).replace('\n', "\r\n");
-            exchange(&bed.net.ns("out"), "10.1.0.66:5066", &to, message.as_bytes())
+            exchange_within(limit, &bed.net.ns("out"), "10.1.0.66:5066", &to, message.as_bytes())
         };
-        assert!(!ask(0).is_empty(), "a stranger that is not banned is answered");
+        assert!(!ask(0, LONG).is_empty(), "a stranger that is not banned is answered");
         let callee = bed.callee("uas-answer.xml", "-m 20");
         let caller = bed.caller("uac-call.xml", "-m 20 -r 10 -d 200");
         for _ in 0..5_000 {
@@ -169,12 +169,12 @@ fn a_flooding_stranger_is_banned_and_calls_go_on() {
         assert_eq!(bans["kernel"], kernel, "{bans}");
         // Call-IDs of all shards, from another port: none gets an answer.
         for n in 1..5 {
-            let answer = ask(n);
+            let answer = ask(n, SHORT);
             assert!(answer.is_empty(), "answered: {}", String::from_utf8_lossy(&answer));
         }
         bed.node().ctl("bans remove 10.1.0.66");
         sbc_tests::wait_for("an answer once the ban is lifted", LONG, || {
-            (!ask(9).is_empty()).then_some(())
+            (!ask(9, SHORT).is_empty()).then_some(())
         });
         caller.expect_success(LONG);
         callee.expect_success(LONG);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use sbc_kit::command::{in_namespace, try_run};
 use sbc_tests::bed::{Bed, V4};
-use sbc_tests::net::{exchange, ip, stream_in};
+use sbc_tests::net::{exchange_within, ip, stream_in};
 use sbc_tests::node::Node;
 use sbc_tests::{can_make_namespaces, wait_for};
 
@@ -25,9 +25,19 @@ fn options(via: &str, from: &str, n: usize) -> String {
 
 /// Whether an address on the outside gets an answer.
 fn answered(bed: &Bed, address: &str, n: usize) -> bool {
+    answered_within(LONG, bed, address, n)
+}
+
+/// Whether it gets none within two seconds.
+fn ignored(bed: &Bed, address: &str, n: usize) -> bool {
+    !answered_within(Duration::from_secs(2), bed, address, n)
+}
+
+fn answered_within(limit: Duration, bed: &Bed, address: &str, n: usize) -> bool {
     let from = format!("{address}:5066");
     let message = options("UDP", &from, n);
-    !exchange(&bed.net.ns("out"), &from, "203.0.113.5:5060", message.as_bytes()).is_empty()
+    !exchange_within(limit, &bed.net.ns("out"), &from, "203.0.113.5:5060", message.as_bytes())
+        .is_empty()
 }
 
 fn bed() -> Bed {
@@ -60,9 +70,8 @@ fn operators_ban_import_lift_and_flush_and_the_kernel_forgets_with_the_node() {
     let node = bed.node();
     node.order("bans add 10.1.0.61 10.1.0.64/31 --for 1h");
     wait_in_kernel(&bed, "10.1.0.61", true);
-    for (address, heard) in [("10.1.0.61", false), ("10.1.0.65", false), ("10.1.0.66", true)] {
-        assert_eq!(answered(&bed, address, 1), heard, "{address}");
-    }
+    assert!(ignored(&bed, "10.1.0.61", 1) && ignored(&bed, "10.1.0.65", 1));
+    assert!(answered(&bed, "10.1.0.66", 1));
     let listed = node.ctl("bans list 10.1.0.65");
     assert_eq!(listed["bans"][0]["reason"], "manual");
     assert_eq!(listed["bans"][0]["by"], "admin");
@@ -82,10 +91,12 @@ fn operators_ban_import_lift_and_flush_and_the_kernel_forgets_with_the_node() {
     std::fs::write(&file, "10.1.0.62\n10.1.0.63/32 ; seen twice\n").expect("write");
     node.order(&import);
     wait_in_kernel(&bed, "10.1.0.63", true);
-    assert!(!answered(&bed, "10.1.0.62", 4) && !answered(&bed, "10.1.0.63", 4));
+    assert!(ignored(&bed, "10.1.0.62", 4) && ignored(&bed, "10.1.0.63", 4));
     assert_eq!(node.ctl("bans list 10.1.0.63")["bans"][0]["by"], "list.txt");
     node.order("bans flush");
-    wait_in_kernel(&bed, "10.1.0.63", false);
+    for net in ["10.1.0.62", "10.1.0.63", "10.1.0.64"] {
+        wait_in_kernel(&bed, net, false);
+    }
     assert!(answered(&bed, "10.1.0.62", 5) && answered(&bed, "10.1.0.65", 5));
 
     // A node that is killed leaves its table behind; the next one with that name

@@ -2,14 +2,26 @@
 //! and its changes by a reload.
 
 use std::path::Path;
+use std::time::Duration;
 
+use sbc_kit::until;
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::can_make_namespaces;
 use sbc_tests::mmdb::mmdb;
-use sbc_tests::net::{exchange, ip};
+use sbc_tests::net::{exchange_within, ip};
+use sbc_tests::three::LONG;
 
 /// Whether an OPTIONS from an address on the outside gets an answer.
 fn answered(bed: &Bed, address: &str, n: u32) -> bool {
+    answered_within(LONG, bed, address, n)
+}
+
+/// Whether it gets none within two seconds.
+fn ignored(bed: &Bed, address: &str, n: u32) -> bool {
+    !answered_within(Duration::from_secs(2), bed, address, n)
+}
+
+fn answered_within(limit: Duration, bed: &Bed, address: &str, n: u32) -> bool {
     let options = format!(
         "OPTIONS sip:203.0.113.5 SIP/2.0\r\nVia: SIP/2.0/UDP {address}:5066;branch=z9hG4bKo{n}\r\n\
          From: <sip:a@example.net>;tag=1\r\nTo: <sip:a@example.net>\r\nMax-Forwards: 70\r\n\
@@ -17,7 +29,7 @@ fn answered(bed: &Bed, address: &str, n: u32) -> bool {
     );
     let to = format!("{}:5060", bed.plan.advertised);
     let from = format!("{address}:5066");
-    !exchange(&bed.net.ns("out"), &from, &to, options.as_bytes()).is_empty()
+    !exchange_within(limit, &bed.net.ns("out"), &from, &to, options.as_bytes()).is_empty()
 }
 
 fn country_file(dir: &Path, of_61: &str) {
@@ -41,10 +53,10 @@ fn countries_and_lists_of_bans_decide_before_parsing_and_follow_a_reload() {
     for host in 61..=68 {
         ip(&format!("-n {} addr add 10.1.0.{host}/24 dev to-sbc", bed.net.ns("out")));
     }
-    assert!(!answered(&bed, "10.1.0.61", 1), "a country that is not on the list");
+    assert!(ignored(&bed, "10.1.0.61", 1), "a country that is not on the list");
     assert!(answered(&bed, "10.1.0.62", 1));
     assert!(answered(&bed, "10.1.0.63", 1), "not known, and that is allowed");
-    assert!(!answered(&bed, "10.1.0.64", 1), "banned by the list");
+    assert!(ignored(&bed, "10.1.0.64", 1), "banned by the list");
     assert!(answered(&bed, "10.1.0.68", 1), "banned by the list, but trusted");
     let dropped = |reason: &str| bed.node().metric("sbc_guard_dropped_messages", reason);
     assert_eq!(dropped("\"access\"").max(dropped("access")), 1);
@@ -85,14 +97,15 @@ fn the_countries_of_a_trunk_are_asked_of_its_own_sources() {
         ip(&format!("-n {} addr add 10.1.0.{host}/24 dev to-sbc", bed.net.ns("out")));
     }
     let dropped = |reason: &str| bed.node().metric("sbc_guard_dropped_messages", reason);
-    assert!(!answered(&bed, "10.1.0.61", 1), "a source of the trunk in a country it denies");
+    assert!(ignored(&bed, "10.1.0.61", 1), "a source of the trunk in a country it denies");
+    until("the drop to be counted", LONG, || dropped("access") > 0);
     assert_eq!(dropped("access"), 1);
     assert!(answered(&bed, "10.1.0.62", 1), "another country");
     assert!(answered(&bed, "10.1.0.10", 1), "no country is known");
     assert!(answered(&bed, "10.1.0.63", 1), "no source of the trunk: its list is not about it");
     // The trunk's rate limit: its sources are trusted and share the limit.
-    let more = (2..=8).filter(|n| answered(&bed, "10.1.0.62", *n)).count();
-    assert_eq!(more, 3, "five in all");
+    assert!((2..=4).all(|n| answered(&bed, "10.1.0.62", n)), "five in all");
+    assert!((5..=8).all(|n| ignored(&bed, "10.1.0.62", n)), "no more than five");
     assert!(answered(&bed, "10.1.0.63", 2), "a stranger is not of the trunk");
     bed.finish();
 }
@@ -121,7 +134,7 @@ fn sdp_that_names_forbidden_addresses_gets_488() {
             sdp.len()
         );
         let from = format!("10.1.0.10:{port}");
-        let answer = exchange(&bed.net.ns("out"), &from, &to, invite.as_bytes());
+        let answer = exchange_within(LONG, &bed.net.ns("out"), &from, &to, invite.as_bytes());
         String::from_utf8_lossy(&answer).lines().next().unwrap_or_default().to_owned()
     };
     for (n, address) in [

@@ -129,9 +129,10 @@ fn callers_with_any_codec_talk_with_a_bot_reach_a_person_from_it_and_are_transcr
 
     bots[2].send(&json!({ "event": "transfer", "to": "999" }));
     assert_eq!(bots[2].first("transfer")["status"], 404);
+    let callee = lines.callee(0, Pcma);
     bots[2]
         .send(&json!({ "event": "transfer", "to": "1234", "headers": { "X-Intent": "billing" } }));
-    let invite = take_transfer(&mut Call { caller: third, callee: lines.callee(0, Pcma) });
+    let invite = take_transfer(&mut Call { caller: third, callee });
     assert!(invite.contains("\r\nX-Intent: billing\r\n"), "{invite}");
     bots[2].first("stop");
 
@@ -199,6 +200,8 @@ fn a_bot_and_a_listener_get_their_call_again_after_a_kill_and_after_a_drain() {
         bot
     };
 
+    // The log is ordered: once this later write is committed, so is the call.
+    three.node(killed).join_token();
     three.kill(killed);
     let second = resumed(1_000);
     let drained = three.survivor(killed);

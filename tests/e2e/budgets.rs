@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use sbc_kit::message::{cseq, header, response, status};
 use sbc_kit::phone::{Phone, Responder};
-use sbc_tests::net::{exchange, socket_in};
+use sbc_tests::net::{exchange_within, socket_in};
 use sbc_tests::{can_make_namespaces, wait_for};
 
 use super::shared::{LONG, SDP, Shared};
@@ -245,9 +245,12 @@ cluster = true
 over = "forbidden"
 "#;
 
+/// The wait for an answer that may not come.
+const SHORT: Duration = Duration::from_secs(2);
+
 /// Sends an OPTIONS from an outside host to one node; returns the status of
-/// the answer, 0 without one.
-fn options(shared: &Shared, host: u32, node: usize, n: usize) -> u16 {
+/// the answer, 0 without one within `limit`.
+fn options(shared: &Shared, host: u32, node: usize, n: usize, limit: Duration) -> u16 {
     let from = format!("10.1.0.{host}:7000");
     let text = format!(
         "OPTIONS sip:example.com SIP/2.0\r\n\
@@ -257,7 +260,7 @@ fn options(shared: &Shared, host: u32, node: usize, n: usize) -> u16 {
          Contact: <sip:dave@{from}>\r\nContent-Length: 0\r\n\r\n"
     );
     let to = format!("10.1.0.1{node}:5060");
-    let answer = exchange(&shared.net.ns("out"), &from, &to, text.as_bytes());
+    let answer = exchange_within(limit, &shared.net.ns("out"), &from, &to, text.as_bytes());
     status(&String::from_utf8_lossy(&answer)).unwrap_or(0)
 }
 
@@ -274,7 +277,7 @@ fn a_rate_of_the_cluster_is_held_over_all_nodes() {
         });
     }
     let begun = Instant::now();
-    let statuses: Vec<u16> = (0..90).map(|n| options(&shared, 10, NODES[n % 3], n)).collect();
+    let statuses: Vec<u16> = (0..90).map(|n| options(&shared, 10, NODES[n % 3], n, LONG)).collect();
     let refilled = usize::try_from(begun.elapsed().as_secs() / 100).expect("small") + 3;
     let passed = count(&statuses, 200);
     let most = if begun.elapsed() < Duration::from_secs(100) { 30 } else { 30 + refilled };
@@ -292,7 +295,7 @@ fn a_ban_by_one_node_drops_on_the_others() {
     let net = &shared.net;
     sbc_tests::net::ip(&format!("-n {} addr add 10.1.0.66/24 dev to-swo", net.ns("out")));
     for node in NODES {
-        assert_eq!(options(&shared, 66, node, node), 200, "by n{node}");
+        assert_eq!(options(&shared, 66, node, node, LONG), 200, "by n{node}");
     }
     let flood = socket_in(&net.ns("out"), "10.1.0.66:7001");
     let reason = |node: usize| {
@@ -300,7 +303,8 @@ fn a_ban_by_one_node_drops_on_the_others() {
         bans["bans"][0]["reason"].as_str().map(str::to_owned)
     };
     let reasons: Vec<String> = wait_for("the ban everywhere", LONG, || {
-        for _ in 0..200 {
+        // One burst reaches the density, because the polls may be more than a window apart.
+        for _ in 0..2_000 {
             // A full queue of the device drops packets, as on any network.
             let _ = flood.send_to(b"no SIP at all", "10.1.0.11:5060");
         }
@@ -308,8 +312,12 @@ fn a_ban_by_one_node_drops_on_the_others() {
     });
     assert_eq!(reasons, ["flood"; 3]);
     for node in NODES {
-        assert_eq!(options(&shared, 66, node, 10 + node), 0, "by n{node}");
-        assert_eq!(options(&shared, 10, node, 20 + node), 200, "by n{node}: others are served");
+        assert_eq!(options(&shared, 66, node, 10 + node, SHORT), 0, "by n{node}");
+        assert_eq!(
+            options(&shared, 10, node, 20 + node, LONG),
+            200,
+            "by n{node}: others are served"
+        );
     }
     assert_eq!(shared.metric(1, "sbc_guard_pike_blocks_total"), 1);
     for node in [2, 3] {
@@ -320,7 +328,7 @@ fn a_ban_by_one_node_drops_on_the_others() {
     for node in NODES {
         wait_for("the ban to be lifted", LONG, || {
             n += 1;
-            (options(&shared, 66, node, n) == 200).then_some(())
+            (options(&shared, 66, node, n, SHORT) == 200).then_some(())
         });
     }
 }

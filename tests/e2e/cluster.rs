@@ -249,7 +249,11 @@ fn calls_are_reinvited_where_addresses_die_with_their_node() {
     eprintln!("re-INVITEd: {CALLS} calls, audio gap {:?}, longest {:?}", gaps.median, gaps.longest);
     let moved: u64 = [2, 3].iter().map(|n| counter(&three, *n, "sbc_cluster_calls_adopted")).sum();
     assert_eq!(moved, CALLS, "each by one survivor");
-    let legs: u64 = [2, 3].iter().map(|n| counter(&three, *n, "sbc_legs_moved")).sum();
+    // A leg counts with the 200 to its re-INVITE, which its audio may overtake.
+    let legs = wait_for("the legs to be counted", LONG, || {
+        let legs: u64 = [2, 3].iter().map(|n| counter(&three, *n, "sbc_legs_moved")).sum();
+        (legs >= 2 * CALLS).then_some(legs)
+    });
     assert_eq!(legs, 2 * CALLS, "every leg accepted, once");
     load.end(&three);
 }

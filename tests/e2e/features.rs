@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::{in_namespace, stdout};
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::capture::{Capture, Pcap};
@@ -94,6 +95,11 @@ fn a_503_moves_the_call_to_the_next_trunk_unseen() {
     let bed = Bed::new(V4, "");
     let first = bed.callee_with("uas-reject.xml", "503", "-m 1");
     let second = bed.callee_at(bed.plan.inside2, "callee2", "uas-answer.xml", "-m 1");
+    // Both callees have the same port.
+    wait_for("the second callee to listen", LONG, || {
+        let sockets = stdout(in_namespace(&bed.net.ns("in"), "ss").arg("-Hlnu"));
+        sockets.contains(&format!("{}:5060", bed.plan.inside2)).then_some(())
+    });
     let caller = bed.caller("uac-call.xml", "-m 1 -d 300");
     caller.expect_success(LONG);
     first.expect_success(LONG);
@@ -142,7 +148,7 @@ fn sigterm_drains_and_then_hangs_up_both_sides() {
     let callee = bed.callee("uas-answer.xml", "-m 1");
     let caller = bed.caller("uac-wait-bye.xml", "-m 1");
     sbc_tests::wait_for("the call to be up", LONG, || {
-        bed.node().ctl("calls list").to_string().contains("1234").then_some(())
+        (bed.node().ctl("calls list")["calls"][0]["state"] == "up").then_some(())
     });
     let mut node = bed.node.take().expect("node");
     node.proc.signal(Signal::SIGTERM);

@@ -154,6 +154,8 @@ fn calls_take_the_fast_paths_and_survive_a_kill() {
 
     let mut calls = Calls { plain, caller, callee };
     calls.until_fast(&three, owner);
+    // The log is ordered: once this later write is committed, so are the calls.
+    three.node(owner).join_token();
     three.kill(owner);
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], 2);

@@ -190,9 +190,11 @@ fn guessers_of_passwords_and_users_are_banned() {
     let tries = inside(&out, || {
         let from: SocketAddr = "10.1.0.65:5060".parse().expect("address");
         let socket = UdpSocket::bind(from).expect("bind");
-        socket.set_read_timeout(Some(Duration::from_millis(700))).expect("timeout");
         let mut nonce = String::new();
         for n in 0..60 {
+            // The first twenty requests must get an answer.
+            let limit = if n < 20 { LONG } else { Duration::from_millis(700) };
+            socket.set_read_timeout(Some(limit)).expect("timeout");
             let login = format!(
                 "Authorization: Digest username=\"alice\", realm=\"example.net\", \
                  nonce=\"{nonce}\", uri=\"sip:alice@203.0.113.5\", algorithm=MD5, qop=auth, \
@@ -326,9 +328,9 @@ fn media_sprayed_over_every_port_gets_nothing_back() {
     let mut received = spray(&sprayer, 1);
     let mut talk = || {
         let sent = hers.send();
-        assert_eq!(his.receive(), Some(sent), "from outside to inside");
+        assert_eq!(his.wait(), Some(sent), "from outside to inside");
         let sent = his.send();
-        assert_eq!(hers.receive(), Some(sent), "from inside to outside");
+        assert_eq!(hers.wait(), Some(sent), "from inside to outside");
     };
     (0..20).for_each(|_| talk());
     let spraying = std::thread::spawn(move || {

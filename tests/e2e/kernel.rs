@@ -78,9 +78,9 @@ impl Talk {
     /// Sends one packet each way, and expects it before anything else.
     fn exchange(&mut self) {
         let sent = self.a.send();
-        assert_eq!(self.b.receive(), Some(sent), "{}: from the caller", self.way);
+        assert_eq!(self.b.wait(), Some(sent), "{}: from the caller", self.way);
         let sent = self.b.send();
-        assert_eq!(self.a.receive(), Some(sent), "{}: from the callee", self.way);
+        assert_eq!(self.a.wait(), Some(sent), "{}: from the callee", self.way);
     }
 
     fn flows(&self) -> u64 {
@@ -119,7 +119,7 @@ impl Talk {
         // connection in the NAT of the advertised address, and the caller's packets
         // would come from another port.
         let sent = self.a.send();
-        assert_eq!(self.b.receive(), Some(sent), "{}: from the new port", self.way);
+        assert_eq!(self.b.wait(), Some(sent), "{}: from the new port", self.way);
         let end = Instant::now() + LONG;
         loop {
             let sent = self.b.send();
@@ -372,7 +372,7 @@ fn hold_stops_a_direction_and_resume_brings_it_back() {
         });
         assert_eq!(talk.a.drain(), [0; 0], "{way}: media of a call on hold");
         let sent = talk.a.send();
-        assert_eq!(talk.b.receive(), Some(sent), "{way}: the other direction stays");
+        assert_eq!(talk.b.wait(), Some(sent), "{way}: the other direction stays");
         talk.caller.reinvite(talk.a.address(), Direction::Both);
         talk.b.to = talk.callee.answer(talk.b.address(), Direction::Both);
         talk.a.to = talk.caller.answered();
@@ -413,12 +413,12 @@ fn a_caller_behind_nat_is_latched() {
         // The source is latched after a probation; until then the SBC sends
         // nothing to the wrong address.
         wait_for("the caller to be latched", LONG, || {
-            talk.a.send();
+            let sent = talk.a.send();
             std::thread::sleep(Duration::from_millis(20));
-            (!talk.b.drain().is_empty()).then_some(())
+            talk.b.drain().contains(&sent).then_some(())
         });
         talk.b.send();
-        assert!(talk.a.receive().is_some(), "{way}");
+        assert!(talk.a.wait().is_some(), "{way}");
         talk.b.drain();
         talk.settle();
         let stranger = socket_in(&talk.bed.net.ns("out"), "10.1.0.10:4000");
@@ -462,12 +462,12 @@ fn a_route_changes_in_the_middle_of_a_call() {
             wait_for("the flow to leave the kernel", LONG, || (talk.flows() == 1).then_some(()));
         }
         let sent = talk.b.send();
-        assert_eq!(talk.a.receive(), Some(sent), "{way}: the other direction stays");
+        assert_eq!(talk.a.wait(), Some(sent), "{way}: the other direction stays");
         ip(&format!("-n {sbc} route replace 10.9.0.0/24 via 10.2.0.10"));
         wait_for("packets to arrive again", LONG, || {
-            talk.a.send();
+            let sent = talk.a.send();
             std::thread::sleep(Duration::from_millis(5));
-            (!talk.b.drain().is_empty()).then_some(())
+            talk.b.drain().contains(&sent).then_some(())
         });
         talk.settle();
         talk.end();
@@ -498,9 +498,9 @@ fn a_call_on_one_interface_makes_a_hairpin() {
         a.to = caller.answered();
         let exchange = |a: &mut Audio, b: &mut Audio| {
             let sent = a.send();
-            assert_eq!(b.receive(), Some(sent), "{way}: from the caller");
+            assert_eq!(b.wait(), Some(sent), "{way}: from the caller");
             let sent = b.send();
-            assert_eq!(a.receive(), Some(sent), "{way}: from the callee");
+            assert_eq!(a.wait(), Some(sent), "{way}: from the callee");
         };
         let flows = || node.ctl("status")["kernel_flows"].as_u64();
         let (wanted, end) = (Some(if way == "off" { 0 } else { 2 }), Instant::now() + LONG);
@@ -597,7 +597,7 @@ fn calls_that_name_each_others_ports_are_joined() {
             for (from, to) in [(0, 1), (1, 0)] {
                 let ends = [&mut a, &mut b];
                 let sent = ends[from].send();
-                assert_eq!(ends[to].receive(), Some(sent), "{way}");
+                assert_eq!(ends[to].wait(), Some(sent), "{way}");
             }
             std::thread::sleep(Duration::from_millis(10));
         }

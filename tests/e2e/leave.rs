@@ -59,7 +59,8 @@ fn a_node_leaves_with_calls_up_and_stays_away_until_it_joins_again() {
     let data = three.dir.path().join(format!("n{leaver}/raft"));
     std::fs::remove_dir_all(&data).expect("its former data");
     three.restart(leaver);
-    let names = members(&three, first);
-    assert_eq!(names.len(), 3, "{names:?}");
+    let names = wait_for("a membership of three", LONG, || {
+        Some(members(&three, first)).filter(|names| names.len() == 3)
+    });
     assert!(names.iter().all(|(_, id)| *id != old), "{names:?}");
 }

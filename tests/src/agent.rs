@@ -25,6 +25,8 @@ pub struct Agent {
     peer: SocketAddr,
     dialog: Dialog,
     version: u32,
+    /// The last INVITE that it has answered, whose retransmissions may still wait in the socket.
+    picked_up: String,
 }
 
 /// A media socket that numbers its packets and reads the numbers of received ones.
@@ -58,7 +60,15 @@ impl Agent {
     /// A phone at `address` in a namespace, which uses the SBC at `peer`.
     pub fn new(ns: &str, name: &'static str, address: &str, peer: SocketAddr) -> Agent {
         let sip = Phone::new(socket_in(ns, address));
-        Agent { ns: ns.to_owned(), sip, name, peer, dialog: Dialog::default(), version: 0 }
+        Agent {
+            ns: ns.to_owned(),
+            sip,
+            name,
+            peer,
+            dialog: Dialog::default(),
+            version: 0,
+            picked_up: String::new(),
+        }
     }
 
     /// SDP for one stream with PCMA.
@@ -134,9 +144,14 @@ impl Agent {
         }
     }
 
+    fn next_invite(&self) -> Received {
+        let is_new = |message: &str| message.starts_with("INVITE ") && message != self.picked_up;
+        self.sip.wait("an INVITE", PATIENCE, is_new)
+    }
+
     /// Answers the next INVITE with 180. Returns it and its source, for [`Agent::pick_up`].
     pub fn ring(&mut self) -> Received {
-        let invite = self.sip.expect("INVITE ", PATIENCE);
+        let invite = self.next_invite();
         self.respond(&invite, "180 Ringing", "");
         invite
     }
@@ -180,7 +195,7 @@ impl Agent {
     /// Answers the next INVITE, of a new call or within one; returns the address to which the SBC
     /// wants our media. The ACK comes once the other side has sent its own.
     pub fn answer(&mut self, media: SocketAddr, direction: Direction) -> SocketAddr {
-        let invite = self.sip.expect("INVITE ", PATIENCE);
+        let invite = self.next_invite();
         self.pick_up(invite, media, direction)
     }
 
@@ -196,7 +211,8 @@ impl Agent {
         self.peer = invite.1;
         let body = self.sdp(media, direction);
         self.respond(&invite, "200 OK", &body);
-        media_of(&invite.0)
+        self.picked_up = invite.0;
+        media_of(&self.picked_up)
     }
 
     fn respond(&self, (request, from): &Received, status: &str, body: &str) {
@@ -256,6 +272,17 @@ impl Audio {
         let (length, _) = again(|| self.socket.recv_from(&mut data)).ok()?;
         assert_eq!(length, 172, "a packet of other length");
         Some(u16::from_be_bytes([data[2], data[3]]))
+    }
+
+    /// Like [`Audio::receive`], for a packet that must come: it outlasts a stall of the relay.
+    pub fn wait(&self) -> Option<u16> {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let got = self.receive();
+            if got.is_some() || Instant::now() >= end {
+                return got;
+            }
+        }
     }
 
     /// Reads all waiting packets; returns their sequence numbers.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use sbc_kit::command::run;
+use sbc_kit::{PATIENCE, until};
 
 use crate::proc::Proc;
 
@@ -40,6 +41,12 @@ impl Capture {
 
     /// Stops the capture and returns it.
     pub fn stop(mut self) -> Pcap {
+        // The signal makes tcpdump drop the packets that it has not read yet.
+        let stat = format!("/proc/{}/stat", self.proc.pid());
+        until("tcpdump to catch up", PATIENCE, || {
+            let stat = std::fs::read_to_string(&stat).expect("the state of tcpdump");
+            !stat.contains(") R ") && !stat.contains(") D ")
+        });
         self.proc.signal(Signal::SIGTERM);
         self.proc.wait(Duration::from_secs(10));
         Pcap { file: self.file.clone() }

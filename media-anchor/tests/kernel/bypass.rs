@@ -430,7 +430,9 @@ fn a_flood_from_the_peer_is_bounded_by_the_share_of_its_port() {
             });
             began.elapsed()
         });
-        bed.pass(B, AUDIO);
+        let sent = bed.send(B, AUDIO);
+        bed.until("the other peer's packet has passed the flood", |bed| waits(&bed.peers[A]));
+        assert_eq!(receive(&bed.peers[A]), (sent, bed.to[A]));
         // The share begins again every 134 ms. The packet of peer B may have taken the ring too.
         let periods = u64::try_from(lasted.as_millis() / 134 + 2).expect("few");
         let taken = bed.settled_totals().bypassed_in - before;

@@ -55,6 +55,8 @@ fn with_persons_and_speech(dir: &Path, config: String) -> String {
         run("sox", &format!("-n -r 8000 -b 16 {clip} synth 1.5 sine {RINGING_HZ} gain -12"));
     }
     let config = format!("{config}\n[speech]\ncommand = [\"cat\", \"{clip}\"]\n");
+    // The kill follows the last answer at once, so no answer may leave before its commit.
+    let config = config.replace("[cluster]\n", "[cluster]\ncommit-wait = \"5s\"\n");
     let person = |number| {
         format!(
             "[[trunk]]\nname = \"person-{number}\"\ninterface = \"core\"\npeers = \"10.2.0.10:51{number}0\"\n\

@@ -111,7 +111,7 @@ impl Node {
     }
 
     pub fn wait_ready(&mut self) {
-        wait_for("the node to be ready", Duration::from_secs(20), || {
+        wait_for("the node to be ready", Duration::from_secs(60), || {
             assert!(self.proc.running(), "sbc-node ended at start:\n{}", self.proc.output());
             self.try_ctl("status")
         });
