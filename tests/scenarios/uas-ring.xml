@@ -49,5 +49,7 @@ Content-Length: 0
 
 ]]>
   </send>
+  <!-- SIPp does not recognise the retransmission of a request after which it has sent two messages. -->
+  <recv request="CANCEL" optional="true"/>
   <recv request="ACK"/>
 </scenario>

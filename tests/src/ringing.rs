@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::sipp::{Sipp, filled};
+use crate::sipp::Sipp;
 use crate::three::{LONG, Three};
 use crate::wait_for;
 
@@ -13,10 +13,6 @@ const KINDS: [(&str, &str, u16, u16, u16); 3] = [
     ("busy", "8", 5061, 5071, 486),
     ("cancel", "9", 5099, 5072, 487),
 ];
-
-const ACK: &str = r#"<recv request="ACK"/>"#;
-/// SIPp does not recognise the retransmission of a request after which it has sent two messages.
-const REPEATED_CANCEL: &str = r#"<recv request="CANCEL" optional="true"/>"#;
 
 /// Ringing calls, some of each kind.
 pub struct Ringing {
@@ -35,7 +31,7 @@ impl Ringing {
         for (kind, number, port, from, _) in KINDS {
             // A call that will be cancelled rings until then.
             let callee = match kind {
-                "cancel" => filled(dir, "uas-ring.xml", ACK, &format!("{REPEATED_CANCEL}{ACK}")),
+                "cancel" => "uas-ring.xml".to_owned(),
                 _ => format!("uas-ring-{kind}.xml"),
             };
             let args = format!("-i 10.2.0.10 -mi 10.2.0.10 -p {port} -d {ring} -m {count}");
