@@ -40,6 +40,13 @@ const STEP: u32 = 0x9e37_79b9;
 const FIRST_SEQUENCE_LIMIT: u16 = 1 << 15;
 /// Our own sequence numbers leave out a longer jump of the plain side's (RFC 3550 §A.1).
 const DROPOUT_MAX: u64 = 3_000;
+/// The smallest replay window that a receiver may have (RFC 3711 §3.3.2).
+const PEER_WINDOW_MIN: u64 = 64;
+/// The replay window of most receivers.
+const PEER_WINDOW_USUAL: u64 = 128;
+/// Number of packets in a row behind the usual window after which they are no longer taken for
+/// retransmissions.
+const BEHIND_RUN: u8 = 8;
 
 /// Encrypts the packets to one side of a stream.
 pub struct Sender {
@@ -68,6 +75,10 @@ struct Source {
     window: Window,
     /// The last refused packets.
     refused: Run,
+    /// No packet has continued the highest index yet, so its packet may be a stray one.
+    has_jumped: bool,
+    /// The last packets that were new, but too old for most receivers.
+    behind: Run,
 }
 
 /// The next packet of a source.
@@ -268,8 +279,16 @@ impl Sender {
         let first = if self.has_own_numbers { sequence % FIRST_SEQUENCE_LIMIT } else { sequence };
         let gap = u32::from(sequence - first);
         let index = u64::from(first);
-        let (window, refused) = (Window::from(index), Run::default());
-        self.sources.push(Box::new(Source { stream, ssrc, outgoing, gap, window, refused }));
+        self.sources.push(Box::new(Source {
+            stream,
+            ssrc,
+            outgoing,
+            gap,
+            window: Window::from(index),
+            refused: Run::default(),
+            has_jumped: true,
+            behind: Run::default(),
+        }));
         Ok(Position { ssrc: outgoing, index })
     }
 
@@ -291,14 +310,47 @@ impl Source {
         sequence.wrapping_sub(packet::low_half(self.gap))
     }
 
-    fn next(&mut self, sequence: u16, has_own_numbers: bool) -> Result<Next, Error> {
+    /// Chooses the index of a packet where the numbers are our own.
+    ///
+    /// Gaps and late packets keep their distances, so that the receiver sees loss and can ask for
+    /// retransmissions. But a stray packet far ahead moves the receiver's replay window past the real
+    /// packets, so these continue after the stray one.
+    fn own_index(&mut self, sequence: u16) -> u64 {
         let highest = self.window.highest;
-        let mut index = estimate(highest, self.own_sequence(sequence));
-        if has_own_numbers && index > highest + DROPOUT_MAX {
-            let skipped = u32::try_from(index - highest - 1).map_err(|_| Error::Exhausted)?;
-            self.gap = self.gap.wrapping_add(skipped);
-            index = highest + 1;
+        let index = estimate(highest, self.own_sequence(sequence));
+        let lag = highest.saturating_sub(index);
+        let mut has_returned = self.has_jumped && lag >= PEER_WINDOW_MIN;
+        // Several stray packets in a row look like the end of an outage, until the real ones go on.
+        if lag >= PEER_WINDOW_USUAL && self.window.age(index) == Age::New {
+            has_returned |= self.behind.add(sequence) >= BEHIND_RUN;
+        } else {
+            self.behind = Run::default();
         }
+        if has_returned || index > highest + DROPOUT_MAX {
+            return self.continue_with(sequence);
+        }
+        if index > highest {
+            self.has_jumped = index - highest >= PEER_WINDOW_MIN;
+        }
+        index
+    }
+
+    /// Changes the gap so that a packet follows the highest index. Returns the packet's index.
+    fn continue_with(&mut self, sequence: u16) -> u64 {
+        let index = self.window.highest + 1;
+        let [.., high, low] = index.to_be_bytes();
+        let skipped = self.own_sequence(sequence).wrapping_sub(u16::from_be_bytes([high, low]));
+        self.gap = self.gap.wrapping_add_signed(skipped.cast_signed().into());
+        self.has_jumped = true;
+        index
+    }
+
+    fn next(&mut self, sequence: u16, has_own_numbers: bool) -> Result<Next, Error> {
+        let index = if has_own_numbers {
+            self.own_index(sequence)
+        } else {
+            estimate(self.window.highest, self.own_sequence(sequence))
+        };
         let enough = match self.window.age(index) {
             Age::New => {
                 self.window.take(index);

@@ -330,18 +330,78 @@ fn a_master_key_identifier_is_passed_over() {
     assert_eq!(unprotect(&mut receiver, &sent).unwrap(), packet);
 }
 
+/// The number of packets that do not reach a phone with a replay window of 64 under their first SSRC.
+fn unheard(sequences: impl IntoIterator<Item = u16>) -> usize {
+    let mut sender = Sender::new(&key(Suite::AeadAes128Gcm)).with_own_numbers();
+    let mut used = std::collections::HashSet::new();
+    let mut highest = 0;
+    let is_unheard = |sequence: &u16| {
+        let Ok(at) = sender.next(0, 7, *sequence) else { return true };
+        assert!(used.insert((at.ssrc, at.index)));
+        highest = at.index.max(highest);
+        at.ssrc != 7 || highest - at.index >= 64
+    };
+    sequences.into_iter().filter(is_unheard).count()
+}
+
+#[test]
+fn a_stray_packet_at_any_distance_silences_no_phone() {
+    for distance in (0..1_100).chain((1_100..=65_535).step_by(499)).chain(65_300..=65_535) {
+        for (first, before) in [(3, 20), (20_000, 0), (65_500, 20)] {
+            let stray = low(first + before + distance);
+            let real = |range: std::ops::Range<u32>| range.map(move |n| low(first + n));
+            let unheard = unheard(real(0..before).chain([stray]).chain(real(before..150)));
+            // A stray packet nearby or behind is like a duplicate: one of the two is refused.
+            let allowed = usize::from(!(64..32_000).contains(&distance));
+            assert!(unheard <= allowed, "{first} {distance}: {unheard}");
+        }
+    }
+}
+
+#[test]
+fn several_stray_packets_cost_a_short_run_of_packets() {
+    assert_eq!(unheard((0..20).chain(500..505).chain(20..600)), 7);
+}
+
+#[test]
+fn an_outage_and_its_retransmissions_keep_their_numbers() {
+    let mut sender = Sender::new(&key(Suite::AeadAes128Gcm)).with_own_numbers();
+    for sequence in (0..20).chain(300..305).chain(20..25).chain([305]).chain(200..300) {
+        assert_eq!(sender.next(0, 7, sequence).unwrap().index, u64::from(sequence));
+    }
+}
+
+#[test]
+fn reports_name_the_plain_numbers_after_a_stray_packet() {
+    for stray in [400, 20_000] {
+        let mut sender = Sender::new(&key(Suite::AeadAes128Gcm)).with_own_numbers();
+        let indexes =
+            [10, 11, stray, 12].map(|sequence| sender.next(0, 7, sequence).unwrap().index);
+        let mut report = vec![0x81, 201, 0, 7, 0, 0, 0, 1, 0, 0, 0, 7];
+        report.extend(indexes[3].to_be_bytes());
+        report.extend([0; 12]);
+        sender.restore_reported(&mut report);
+        assert_eq!(report[16..20], 12u32.to_be_bytes());
+    }
+}
+
 proptest! {
     /// The SSRCs are chosen so that the next one to try for a source is often that of another.
     #[test]
     fn no_index_is_used_twice(
         runs in proptest::collection::vec((0u32..40, 0u16..4, 0u16..50, 1u16..12), 1..120),
+        distance in prop_oneof![Just(20_000u16), 50..1_000u16],
+        has_own_numbers in any::<bool>(),
     ) {
         let mut sender = Sender::new(&key(Suite::AeadAes128Gcm));
+        if has_own_numbers {
+            sender = sender.with_own_numbers();
+        }
         let mut used = std::collections::HashSet::new();
         for (source, far, from, len) in runs {
             for sequence in from..from + len {
                 let ssrc = source.wrapping_mul(0x9e37_79b9);
-                if let Ok(at) = sender.next(0, ssrc, far * 20_000 + sequence) {
+                if let Ok(at) = sender.next(0, ssrc, far * distance + sequence) {
                     prop_assert!(used.insert((at.ssrc, at.index)), "{source} {sequence}");
                 }
             }
