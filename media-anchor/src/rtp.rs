@@ -120,6 +120,11 @@ pub(crate) fn parts(data: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// The 32-bit word at an offset of an RTCP packet.
+pub(crate) fn word(part: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_be_bytes(*part.get(at..)?.first_chunk()?))
+}
+
 /// A receiver report without report blocks, which begins a compound packet that has no other report.
 pub(crate) fn empty_report(sender: u32) -> [u8; 8] {
     let [a, b, c, d] = sender.to_be_bytes();

@@ -1,7 +1,7 @@
 //! Takes the share of one stream out of a compound RTCP packet of a BUNDLE group (RFC 9143 §9.2).
 
 use crate::rtp::{
-    self, BLOCK, PAYLOAD_FEEDBACK, RECEIVER_REPORT, SENDER_REPORT, TRANSPORT_FEEDBACK,
+    self, BLOCK, PAYLOAD_FEEDBACK, RECEIVER_REPORT, SENDER_REPORT, TRANSPORT_FEEDBACK, word,
 };
 
 const SOURCE_DESCRIPTION: u8 = 202;
@@ -68,10 +68,6 @@ fn report(part: &[u8], is_own_sender: bool, is_received: impl Fn(u32) -> bool) -
     let [high, low] = u16::try_from((sender.len() + blocks.len() * BLOCK) / 4).ok()?.to_be_bytes();
     let header = [0x80 | u8::try_from(blocks.len()).ok()?, kind, high, low];
     Some([&header, sender, &blocks.concat()].concat())
-}
-
-fn word(part: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_be_bytes(*part.get(at..)?.first_chunk()?))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use super::Source;
-use crate::rtp::{RECEIVER_REPORT, SENDER_REPORT};
+use crate::rtp::{RECEIVER_REPORT, SENDER_REPORT, word};
 
 const BYE: u8 = 203;
 const TRANSPORT_FEEDBACK: u8 = 205;
@@ -169,10 +169,6 @@ fn part(packet: &mut [u8], at: usize) -> Option<(u8, usize, &mut [u8])> {
     let &[first, kind, high, low] = rest.first_chunk()?;
     let len = (usize::from(u16::from_be_bytes([high, low])) + 1) * 4;
     Some((kind, usize::from(first & 0x1f), rest.get_mut(..len)?))
-}
-
-fn word(part: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_be_bytes(*part.get(at..)?.first_chunk()?))
 }
 
 fn change(part: &mut [u8], at: usize, by: impl FnOnce(u32) -> u32) {
