@@ -58,8 +58,8 @@ struct History {
     /// far as it is known.
     round_trip_ms: Option<u32>,
     whole_round_trip_ms: Option<u32>,
-    /// The losses by [`Estimate`].
-    estimated: u64,
+    /// Received packets for which the loss between them is not known.
+    unmeasured: u64,
     /// The totals at the end of the last finished interval.
     received: u64,
     lost: u64,
@@ -133,8 +133,9 @@ impl Meter {
         matches!(self.history.lock().silence.state, Hearing::Silent(_))
     }
 
-    pub(crate) fn estimate_lost(&self, packets: u64) {
-        self.history.lock().estimated += packets;
+    /// Notes packets for which there is neither a count nor an estimate of loss.
+    pub(crate) fn receive_unmeasured(&self, packets: u64) {
+        self.history.lock().unmeasured += packets;
     }
 
     pub(crate) fn codec(&self) -> Option<AudioCodec> {
@@ -164,11 +165,16 @@ impl Meter {
         let at_ms = self.heard_ms.load(Relaxed).max(history.silence.counted_ms);
         history.finish(self.received.load(Relaxed), reading, at_ms, least);
         let weight = history.weight;
+        let worst = history.worst?;
+        // A clean beginning says nothing about a call whose loss is mostly unknown.
+        if worst.loss == 0 && history.unmeasured > weight {
+            return None;
+        }
         let mean = (history.weighted + weight / 2).checked_div(weight)?;
         Some(Quality {
             mean: Mos(u16::try_from(mean).ok()?),
             weight,
-            worst: history.worst?,
+            worst,
             round_trip_ms: history.round_trip_ms,
         })
     }
@@ -182,7 +188,7 @@ impl History {
             return None;
         }
         // A late packet lowers the total; the interval that had missed it keeps its loss.
-        let lost = reading.lost.max(self.estimated).saturating_sub(self.lost);
+        let lost = reading.lost.saturating_sub(self.lost);
         let in_silence = lost.min(self.silence.missed + missed);
         let missing = missed + lost - in_silence;
         let discarded = reading.discarded.saturating_sub(self.discarded).min(received);
@@ -273,5 +279,14 @@ impl Estimate {
         self.lost += lost;
         self.has_paused |= lost * 4 > packets;
         (!self.has_paused).then_some(lost)
+    }
+
+    /// The losses among the last `packets` of a flow, at the rate so far. Their time is unknown,
+    /// because the endpoint may have stopped sending long before the final reading.
+    pub(crate) fn lost_at_end(&self, packets: u64) -> Option<u64> {
+        if self.has_paused {
+            return None;
+        }
+        (packets * self.lost).checked_div(self.received)
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Reception {
     lost_before: u64,
     /// The gaps that the kernel has counted.
     lost_in_kernel: u64,
+    /// The losses that were estimated from the kernel's count of packets, until a report replaces them.
+    lost_by_estimate: u64,
     away: Option<Away>,
     direction: Direction,
 }
@@ -134,7 +136,8 @@ impl Reception {
 
     /// Packets expected minus packets received over all sources, at least 0 for each (§A.3).
     pub(crate) fn lost(&self) -> u64 {
-        self.lost_before + self.lost_in_kernel + self.current.as_ref().map_or(0, Source::lost)
+        let current = self.current.as_ref().map_or(0, Source::lost);
+        self.lost_before + self.lost_in_kernel + self.lost_by_estimate + current
     }
 
     /// `None` while userspace sees no packets.
@@ -189,6 +192,11 @@ impl Reception {
         away.jitter_us = jitter_us.unwrap_or(away.jitter_us);
     }
 
+    /// Adds losses that were estimated while the kernel only counts packets.
+    pub(crate) fn add_estimate(&mut self, lost: u64) {
+        self.lost_by_estimate += lost;
+    }
+
     /// Whether the far receiver reports on the source that the kernel relays.
     pub(crate) fn is_reported(&self) -> bool {
         self.away.is_some_and(|away| away.reported)
@@ -204,6 +212,7 @@ impl Reception {
             return false;
         }
         away.reported = true;
+        self.lost_by_estimate = 0;
         self.lost_before = self.lost_before.max(u64::from(report.lost));
         if let Some(rate) = away.rate_hz.filter(|rate| *rate > 0) {
             let us = u64::from(report.jitter) * 1_000_000 / u64::from(rate);

@@ -97,7 +97,7 @@ impl DropReason {
 /// Those of a [`media_types::Tally`] include what other nodes had counted before a takeover.
 /// `packets`, `bytes` and `rtcp_packets` include what the kernel relayed. eBPF measures `lost`
 /// and `jitter_us` of audio. While the kernel relays otherwise, both come from the other side's RTCP
-/// reports about the last source that userspace saw.
+/// reports about the last source that userspace saw. Without reports, `lost` of audio is an estimate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SideStats {
     /// RTP or raw datagrams that were received from the side and relayed.

@@ -136,14 +136,21 @@ impl Stream {
             from.reception.kernel(total.lost, jitter_us);
             self.publish_reception(side, cell.ssrc());
         } else if !from.reception.is_reported() {
-            // The final reading may come long after the flow ended, so it gives no loss estimate.
             let relaying = from.flow(Component::Rtp).is_installed();
-            let Some(estimate) = from.estimate.as_mut().filter(|_| relaying) else { return };
+            let Some(estimate) = from.estimate.as_mut() else { return };
             if was_silent {
                 return estimate.restart(now);
             }
-            let Some(lost) = estimate.lost(now, packets) else { return };
-            cell.meter.estimate_lost(lost);
+            let lost =
+                if relaying { estimate.lost(now, packets) } else { estimate.lost_at_end(packets) };
+            let Some(lost) = lost else {
+                if relaying {
+                    cell.meter.receive_unmeasured(packets);
+                }
+                return;
+            };
+            from.reception.add_estimate(lost);
+            self.publish_reception(side, cell.ssrc());
         }
         cell.meter.receive(packets);
     }

@@ -116,7 +116,32 @@ fn a_kernel_that_only_counts_gives_an_estimate() {
         assert!((900..=1_030).contains(&a.unwrap().loss), "{a:?}");
         assert_eq!(b.unwrap().loss, 0);
     }
-    assert!(call.bench.cell.stats().a.lost <= 2, "an estimate is no count");
+    call.rtcp(Side::B, &receiver_report(90, 0, 0));
+    assert_eq!(call.bench.cell.stats().a.lost, 90, "a report replaces the estimate");
+}
+
+#[test]
+fn the_estimate_of_lost_packets_is_close_to_the_count_of_userspace() {
+    let [counted, estimated] = [false, true].map(|kernel| {
+        let mut call = Call::losing(KernelStats::Counts, kernel, Some(10));
+        call.run_and_read(2);
+        call.run(4_000);
+        call.bench.command(Command::Close { id: call.bench.id() });
+        call.collect();
+        let stats = call.bench.cell.stats();
+        (stats.a.lost, stats.b.lost)
+    });
+    assert!(counted.0 > 60 && counted.0.abs_diff(estimated.0) <= 6, "{counted:?} {estimated:?}");
+    assert_eq!(estimated.1, 0);
+}
+
+#[test]
+fn a_call_whose_loss_is_mostly_unknown_gets_no_perfect_mos() {
+    let mut call = Call::losing(KernelStats::Counts, true, None);
+    call.run_and_read(1);
+    call.talker(Side::A).loses_every = Some(3);
+    call.run_and_read(4);
+    assert_eq!(call.bench.cell.stats().a.quality, None);
 }
 
 #[test]
