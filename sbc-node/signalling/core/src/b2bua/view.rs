@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::call::{
     Awaited, CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase,
-    Recipient, Setup, Taps, slot, swap_in_message,
+    Recipient, ScreenedAs, Setup, Taps, slot, swap_in_message,
 };
 use super::env::Cx;
 use super::offer_answer::Media;
@@ -127,7 +127,8 @@ impl<'a> CallView<'a> {
 
     /// Whether a side withholds its identity (RFC 3323).
     pub(crate) fn is_private(self, side: Side) -> bool {
-        self.identity(side).is_private(self.leg(side.other()))
+        self.leg(side).is_some_and(|leg| leg.screened_as == Some(ScreenedAs::Withheld))
+            || self.identity(side).is_private(self.leg(side.other()))
     }
 
     /// The receiver of a message that we send on a leg.

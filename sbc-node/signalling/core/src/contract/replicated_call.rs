@@ -369,7 +369,8 @@ pub struct ReplicatedLeg {
     pub next_hop: Option<SocketAddr>,
     /// Requests used a connection that the peer had opened from `next_hop`.
     pub connection: bool,
-    /// The methods and option tags that the peer announced, as bit sets.
+    /// The methods and option tags that the peer announced, as bit sets. The two highest bits of
+    /// `supported` say that a screening rule has withheld or replaced its number.
     pub allow: u32,
     pub supported: u32,
     pub session_timer: Option<ReplicatedSessionTimer>,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::identity::ScreenedAs;
 use super::negotiation::Negotiation;
 use crate::contract::{CdrLeg, MovedDialog};
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
@@ -111,6 +112,8 @@ pub(crate) struct Leg {
     pub(crate) user: Option<UserId>,
     /// The peer was admitted for an emergency call by its IP address alone, so it may cause no other call.
     pub(crate) is_unproven: bool,
+    /// If set, `dialog.remote` has a number that no other party may see: use [`Leg::presented_name`].
+    pub(crate) screened_as: Option<ScreenedAs>,
     pub(crate) dialog: InviteDialog,
     /// Changes only by [`Leg::move_to`].
     pub(crate) hop: PeerPath,
@@ -199,6 +202,7 @@ impl Leg {
             media_security: None,
             history: None,
             is_unproven: false,
+            screened_as: None,
             detour: None,
         }
     }

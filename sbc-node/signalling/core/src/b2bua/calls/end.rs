@@ -212,12 +212,16 @@ impl Call {
         if let Some(mut trying) = setup.take_trying() {
             let from = &self.a.trunk.config;
             let caller = self.a.user.as_ref();
+            let screened_as = self.a.screened_as;
             // The phone that rings needs the reason, for example "answered elsewhere" (RFC 3326).
             let why = |cx: &Cx<'_>, leg: &Leg| match (headers.request, cx.listener(&leg.hop)) {
                 (Some(request), Some(listener)) => {
                     let way = Crossing::new(from, &leg.trunk.config, &listener.advertise_host);
                     let is_apart = tenancy::are_apart(cx, caller, leg.user.as_ref());
-                    hide::cancel_headers(request, &Crossing { private, is_apart, ..way })
+                    hide::cancel_headers(
+                        request,
+                        &Crossing { private, is_apart, screened_as, ..way },
+                    )
                 }
                 (_, _) => headers.reason.map(Lines::reason).unwrap_or_default(),
             };

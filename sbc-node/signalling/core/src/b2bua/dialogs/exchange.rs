@@ -60,6 +60,7 @@ impl Bridge<'_> {
         let private = self.view().is_private(to.other());
         Some(Crossing {
             private,
+            screened_as: writer.screened_as,
             is_apart: are_apart(cx, writer.user.as_ref(), reader.user.as_ref()),
             ..Crossing::new(&writer.trunk.config, &reader.trunk.config, host)
         })
@@ -122,8 +123,11 @@ impl Bridge<'_> {
                 && let Some(way) = self.crossing(cx, to, fork)
             {
                 let introduced = &self.view().identity(to.other()).introduced;
-                let asserted = numbers::asserted_user(message, way.from, way.to)
-                    .or_else(|| introduced.clone());
+                let claimed = match way.screened_as {
+                    None => numbers::asserted_user(message, way.from, way.to),
+                    Some(_) => None,
+                };
+                let asserted = claimed.or_else(|| introduced.clone());
                 hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
                 self.authorise_early_media(&mut out, message, to, fork);
             }

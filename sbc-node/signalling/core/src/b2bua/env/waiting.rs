@@ -11,7 +11,7 @@ use super::dialog_lookups::{DialogLookups, PendingLookup};
 use super::incoming::{InboundRequest, Refuse, Sender};
 use super::pickups::{Pickup, PickupStage};
 use super::{Cx, ResolveFor};
-use crate::b2bua::call::{CallKey, PendingRequest};
+use crate::b2bua::call::{CallKey, PendingRequest, ScreenedAs};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Findings, Question};
 use crate::contract::{Output, Replaced, ResolveId, StoreId};
@@ -48,6 +48,7 @@ pub(crate) struct Candidate {
     pub(crate) findings: Findings,
     /// The screening rule that has decided, and the word for its action.
     pub(crate) screened_by: Option<(Arc<str>, &'static str)>,
+    pub(crate) screened_as: Option<ScreenedAs>,
     pub(crate) decision: Decision,
     pub(crate) vars: Vars,
     /// Fields of the script in the CDR.

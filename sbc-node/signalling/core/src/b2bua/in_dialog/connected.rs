@@ -33,6 +33,10 @@ impl Parties<'_> {
             (Side::B, Some(b)) => (&*b, Some(&mut *self.a)),
             (Side::B, None) => return false,
         };
+        // A caller must not undo a screening rule by naming itself again.
+        if writer.screened_as.is_some() {
+            return false;
+        }
         let trunk = &writer.trunk;
         let Ok(from) = request.from() else { return false };
         let from_text = NameAddr::new(from.display_raw, from.uri_str, "").to_string();
@@ -158,15 +162,20 @@ fn may_claim(cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
 /// headers of the callee's responses.
 fn name_for(cx: &Cx<'_>, callee: &Leg, asserted: Option<&str>, reader: &Leg) -> String {
     // RFC 3325 §5: only a trusted peer asserts identities.
-    let asserted = if callee.trunk.config.trusted { asserted } else { None };
+    let is_believed = callee.trunk.config.trusted && callee.screened_as.is_none();
+    let asserted = if is_believed { asserted } else { None };
     let asserted = asserted.and_then(|lines| List::new(lines.lines().next()?).next());
     let Some(user) = &callee.user else {
-        return asserted.unwrap_or(&callee.dialog.remote).to_owned();
+        return asserted.map_or_else(|| callee.presented_name().into_owned(), str::to_owned);
     };
     // An extension means somebody else in another tenant, and nobody at a carrier.
     let is_apart = tenancy::are_apart(cx, reader.user.as_ref(), Some(user));
     let is_outside = is_apart || !reader.trunk.config.users;
-    let number = if is_outside { caller_id_of(cx, user) } else { None };
+    let number = if is_outside {
+        callee.replacement().cloned().or_else(|| caller_id_of(cx, user))
+    } else {
+        None
+    };
     if is_apart && number.is_none() && !is_public_number(user.name()) {
         return identity::ANONYMOUS.to_owned();
     }

@@ -326,7 +326,11 @@ impl Bridge<'_> {
 
         let host = &listener.advertise_host;
         let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
-        let way = Crossing { private: self.view().is_private(side), ..way };
+        let way = Crossing {
+            private: self.view().is_private(side),
+            screened_as: from.screened_as,
+            ..way
+        };
         let more = hide::uri_headers(uri, &pending.request, &way);
         let target = referral.target(cx, &from.trunk, uri);
         let replaces = referral.replaces(&to.trunk);

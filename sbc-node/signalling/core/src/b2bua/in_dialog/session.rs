@@ -16,7 +16,7 @@ use crate::b2bua::message::{body, early_media, hide, wire};
 use crate::b2bua::offer_answer::passing::Role;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::served::lines;
-use crate::contract::{CdrIdentity, EndCause};
+use crate::contract::EndCause;
 use crate::invite_dialog::{OpenOffer, OwedAck, interval_too_small};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
@@ -55,10 +55,7 @@ impl Bridge<'_> {
         }
         agent.refresh_peer(cx, request);
         lines::note_offer(cx, self.view(), side, request);
-        // A caller must not undo a screening rule by naming itself again.
-        let screened = self.view().facts.billing().identity.as_deref();
-        let keeps_name = side == Side::A && screened.is_some_and(CdrIdentity::has_changed_caller);
-        let is_new_identity = !keeps_name && self.parties(fork).identify(cx, side, request);
+        let is_new_identity = self.parties(fork).identify(cx, side, request);
 
         // Each leg has its own session timer, so a refresh does not cross.
         let known = self.leg(side).map(|leg| [leg.sdp.remote().cloned(), leg.sdp.local().cloned()]);

@@ -224,7 +224,7 @@ impl Bridge<'_> {
         let from = self.view().identity(side.other()).shown.as_deref();
         let from = from.unwrap_or(&transferor.dialog.local);
         if dialect::is_account(from, &transferor.trunk.config) {
-            return Some(self.leg(side.other())?.dialog.remote.to_string());
+            return Some(self.leg(side.other())?.presented_name().into_owned());
         }
         Some(inner_name(from, &transferor.trunk.config).unwrap_or_else(|| from.to_owned()))
     }
@@ -232,13 +232,11 @@ impl Bridge<'_> {
     /// The parties of a bridged `<Dial>` by the bot on `side`.
     pub(crate) fn bridged_dial(&self, cx: &Cx<'_>, side: Side) -> Option<Box<BridgedDial>> {
         let caller = self.leg(side.other())?;
-        let owner =
-            Owner { trunk: caller.trunk.clone(), user: caller.user.clone(), outsider: None };
         Some(Box::new(BridgedDial {
             from: self.transferee_name(side)?,
             is_private: self.view().is_private(side.other()),
             user: caller.user.clone(),
-            caller_id: Originator::of_owner(cx, owner).caller_id().clone(),
+            caller_id: Originator::of_leg(cx, caller).caller_id().clone(),
             transferor: self.diverting(cx, side),
         }))
     }
@@ -282,9 +280,13 @@ impl Bridge<'_> {
         // The target of a transfer was dialled in the form of a trunk that has left the call.
         let was_dialled_by_a = side == Side::B && self.facts.billing().transfer_of.is_none();
         let uri = match (&leg.user, was_dialled_by_a) {
-            (Some(user), _) => format!("sip:{}@{}", public_number_of(cx, user)?, user.domain()),
+            (Some(user), _) => {
+                let number = leg.replacement().cloned().or_else(|| public_number_of(cx, user))?;
+                format!("sip:{number}@{}", user.domain())
+            }
             (None, false) => {
-                let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
+                let name = leg.presented_name();
+                let uri = UriRef::parse(wire::uri_of(&name)).ok()?;
                 let rules = &leg.trunk.config.translate_in;
                 translated_uri(uri, Field::From, [rules, &[]])
                     .unwrap_or_else(|| uri.as_str().into())
@@ -418,7 +420,7 @@ impl Bridge<'_> {
             |uri: &UriRef<'_>| matches!(uri.scheme(), Scheme::Sip | Scheme::Sips | Scheme::Tel);
         let target = UriRef::parse(&uri).ok().filter(is_phone).ok_or(Obstacle::Target)?;
         let by = stays.other();
-        let from = leg.dialog.remote.clone();
+        let from = leg.presented_name();
         let invite = self.referred_invite(cx, by, &from, None, target, MAX_FORWARDS);
         let interface = leg.hop.interface;
         let peer = leg.hop.target;
@@ -488,7 +490,8 @@ impl Bridge<'_> {
             .header(HeaderName::CallId, &*transferor.dialog.call_id)
             .header(HeaderName::CSeq, CSeq { number: 1, method: "INVITE" })
             .header(HeaderName::Contact, "<sip:transfer.invalid>");
-        if let Some((refer, _)) = refer.filter(|_| !self.view().is_private(side)) {
+        let may_name_referrer = !self.view().is_private(side) && transferor.screened_as.is_none();
+        if may_name_referrer && let Some((refer, _)) = refer {
             out.copy(refer, HeaderName::ReferredBy);
         }
         if self.view().is_private(side.other()) {

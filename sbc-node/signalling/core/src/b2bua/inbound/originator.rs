@@ -65,6 +65,19 @@ impl Originator {
         Originator { owner, caller, diverted: None }
     }
 
+    /// The party on a leg, with the caller ID that a screening rule may have given it.
+    pub(crate) fn of_leg(cx: &Cx<'_>, leg: &Leg) -> Self {
+        let own = Owner { trunk: leg.trunk.clone(), user: leg.user.clone(), outsider: None };
+        let mut party = Originator::of_owner(cx, own);
+        // The caller of a trunk has the replacement in its From.
+        if leg.trunk.config.users
+            && let Some(number) = leg.replacement()
+        {
+            party.caller.number = Some(number.clone());
+        }
+        party
+    }
+
     /// The originator of a call in set-up: `forwarder` if there is one, otherwise the caller on leg `a`.
     pub(crate) fn of_call(
         cx: &Cx<'_>,
@@ -72,13 +85,16 @@ impl Originator {
         redirections: &Redirections,
         forwarder: Option<&Owner>,
     ) -> Self {
-        let own = Owner { trunk: a.trunk.clone(), user: a.user.clone(), outsider: None };
-        let mut caller = Originator::of_owner(cx, own);
+        let mut caller = Originator::of_leg(cx, a);
         if let Some(id) = &redirections.caller {
             caller.caller = id.clone();
         }
         let Some(owner) = forwarder else { return caller };
-        let number = owner.user.as_ref().and_then(|user| public_number_of(cx, user));
+        let number = owner.user.as_ref().and_then(|user| match a.replacement() {
+            // An application connects a user to another party in that user's own name.
+            Some(number) if a.user.as_ref() == Some(user) => Some(number.clone()),
+            Some(_) | None => public_number_of(cx, user),
+        });
         Originator {
             owner: owner.clone(),
             caller: caller.caller,

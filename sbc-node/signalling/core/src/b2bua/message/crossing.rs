@@ -5,6 +5,7 @@ use std::fmt;
 use super::gate::Gate;
 use super::ims;
 use super::numbers::translated_uri;
+use crate::b2bua::call::ScreenedAs;
 use crate::net::Host;
 use crate::registrar::ANONYMOUS;
 use crate::routing::{Dialect, Field, TrunkConfig};
@@ -24,18 +25,29 @@ pub(crate) struct Crossing<'a> {
     pub(crate) private: bool,
     /// The message goes from one tenant to a phone of another.
     pub(crate) is_apart: bool,
+    /// The sender is a screened caller, and the message follows its first INVITE.
+    pub(crate) screened_as: Option<ScreenedAs>,
 }
 
 impl<'a> Crossing<'a> {
     /// A crossing without an asserted user, for a sender that has not withheld its identity.
     pub(crate) fn new(from: &'a TrunkConfig, to: &'a TrunkConfig, host: &'a Host) -> Self {
-        Crossing { from, to, host, pai_user: None, private: false, is_apart: false }
+        Crossing {
+            from,
+            to,
+            host,
+            pai_user: None,
+            private: false,
+            is_apart: false,
+            screened_as: None,
+        }
     }
 
     pub(super) fn gate(&self, message: &'a Message, emergency: bool) -> Gate<'a> {
         Gate {
             private: self.private,
             is_apart: self.is_apart,
+            screened_as: self.screened_as,
             ..Gate::new(message, self.from, self.to, emergency)
         }
     }

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 
 use super::body::{Other, is_multipart, is_of_session, others, part};
 use super::{body, identity, ims};
+use crate::b2bua::call::ScreenedAs;
 use crate::digest::Credentials;
 use crate::routing::{HeaderPolicy, HeaderRule, TrunkConfig, has_esnet, is_personal};
 use crate::sip::{Builder, Header, HeaderName, Message, Params, percent_decode};
@@ -19,6 +20,8 @@ pub(crate) struct Gate<'a> {
     pub(crate) private: bool,
     /// See [`Crossing::is_apart`].
     pub(crate) is_apart: bool,
+    /// See [`Crossing::screened_as`].
+    pub(crate) screened_as: Option<ScreenedAs>,
     pub(crate) withheld: OnceCell<bool>,
 }
 
@@ -36,6 +39,7 @@ impl<'a> Gate<'a> {
             emergency,
             private: false,
             is_apart: false,
+            screened_as: None,
             withheld: OnceCell::new(),
         }
     }
@@ -53,7 +57,10 @@ impl<'a> Gate<'a> {
 
     /// Whether the sender's identity must be kept from the target trunk.
     pub(crate) fn withholds(&self) -> bool {
-        let withholds = || identity::privacy(self.message).unwrap_or(self.private);
+        let withholds = || {
+            self.screened_as == Some(ScreenedAs::Withheld)
+                || identity::privacy(self.message).unwrap_or(self.private)
+        };
         !self.to.trusted && *self.withheld.get_or_init(withholds)
     }
 
@@ -68,8 +75,27 @@ impl<'a> Gate<'a> {
             && self.to.gets_signatures_of(self.from)
     }
 
+    /// Whether a header would name a screened sender again, or end the privacy that a rule has given it.
+    fn undoes_screening(&self, header: &Header<'_>) -> bool {
+        let Some(screened_as) = self.screened_as else { return false };
+        match header.id {
+            HeaderName::PAssertedIdentity
+            | HeaderName::PPreferredIdentity
+            | HeaderName::RemotePartyId
+            | HeaderName::ReferredBy
+            | HeaderName::Identity => true,
+            HeaderName::Privacy => {
+                screened_as == ScreenedAs::Withheld && identity::privacy(self.message) != Some(true)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a header crosses.
     pub(crate) fn passes(&self, header: &Header<'_>) -> bool {
+        if self.undoes_screening(header) {
+            return false;
+        }
         if self.emergency && header.id == HeaderName::CallInfo && is_emergency_data(header.value) {
             return true;
         }

@@ -1,11 +1,12 @@
 //! The identity of a caller: the user whose password was verified, and how much of the name a
 //! network may see (RFC 3323, RFC 3325).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use sbc_sip::lines::position2;
 
-use crate::b2bua::call::{ConnectedIdentity, Leg};
+use crate::b2bua::call::{ConnectedIdentity, Leg, ScreenedAs};
 use crate::b2bua::env::{Cx, Sender};
 use crate::net::Flow;
 use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
@@ -46,6 +47,43 @@ impl ConnectedIdentity {
             Some(_) | None => *leg.dialog.local == *ANONYMOUS,
         };
         self.private || other.is_some_and(is_hidden_from)
+    }
+}
+
+impl Leg {
+    /// The number that a screening rule presents in place of the peer's own.
+    pub(crate) fn replacement(&self) -> Option<&Arc<str>> {
+        match self.screened_as? {
+            ScreenedAs::Replaced => self.trunk.config.caller_id.as_ref(),
+            ScreenedAs::Withheld => None,
+        }
+    }
+
+    /// The peer's name as `setup/screening.rs` has left it in the first INVITE.
+    pub(crate) fn presented_name(&self) -> Cow<'_, str> {
+        let own = &*self.dialog.remote;
+        let config = &self.trunk.config;
+        match self.screened_as {
+            None => own.into(),
+            // Routing keeps the number of a private caller inside the trust domain.
+            Some(ScreenedAs::Withheld) if config.trusted || config.users => own.into(),
+            Some(ScreenedAs::Withheld) => ANONYMOUS.into(),
+            Some(ScreenedAs::Replaced) => self.replaced_name().map_or(ANONYMOUS.into(), Cow::Owned),
+        }
+    }
+
+    /// `None` for an anonymous caller, which stays anonymous.
+    fn replaced_name(&self) -> Option<String> {
+        let name = NameAddr::from_value(&self.dialog.remote).ok().filter(|it| !is_nobody(it))?;
+        // Colleagues still see the extension.
+        if self.trunk.config.users {
+            return Some(format!("<{}>", name.uri_str));
+        }
+        let number = escape_user(self.replacement()?);
+        Some(match name.uri_str.rsplit_once('@') {
+            Some((_, host)) => format!("<sip:{number}@{host}>"),
+            None => format!("<tel:{number}>"),
+        })
     }
 }
 

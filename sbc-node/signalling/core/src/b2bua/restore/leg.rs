@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath};
+use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath, ScreenedAs};
 use crate::b2bua::env::Cx;
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::contract::{ReplicatedCall, ReplicatedLeg};
@@ -32,6 +32,27 @@ fn contact_of(cx: &Cx<'_>, leg: &Leg, listener: Option<&Listener>) -> String {
 /// node, or may have another session than the record. The next node sends it a re-INVITE.
 pub(super) const UNANNOUNCED: &str = "-";
 
+/// The flags for [`Leg::screened_as`] in `ReplicatedLeg::supported`, above those of [`Peer::bits`].
+const WITHHELD: u32 = 1 << 30;
+const REPLACED: u32 = 1 << 31;
+
+fn screening_flag(leg: &Leg) -> u32 {
+    match leg.screened_as {
+        None => 0,
+        Some(ScreenedAs::Withheld) => WITHHELD,
+        Some(ScreenedAs::Replaced) => REPLACED,
+    }
+}
+
+/// The trunk may have lost its `caller-id` since the call began. The number is then withheld.
+fn restored_screening(record: &ReplicatedLeg, trunk: &Trunk) -> Option<ScreenedAs> {
+    match record.supported & (WITHHELD | REPLACED) {
+        0 => None,
+        REPLACED if trunk.config.caller_id.is_some() => Some(ScreenedAs::Replaced),
+        _ => Some(ScreenedAs::Withheld),
+    }
+}
+
 pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     let listener = cx.listener(&leg.hop);
     let (ours, theirs) = leg.sdp.in_force();
@@ -47,7 +68,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         next_hop: Some(leg.hop.target.addr),
         connection: leg.by_connection(),
         allow: leg.peer.allow,
-        supported: leg.peer.bits(),
+        supported: leg.peer.bits() | screening_flag(leg),
         session_timer: leg.dialog.session_record(),
         min_se: leg.dialog.min_se(),
         sdp_session: leg.sdp.session(),
@@ -94,6 +115,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
         origin: None,
         history: record.history.clone(),
         is_unproven: record.is_unproven,
+        screened_as: restored_screening(record, &trunk),
         recovery: FlowRecovery { last_seq: Some(0), ..FlowRecovery::default() },
         ..Leg::new(trunk, dialog, PeerPath { interface, target, flow: None, lost })
     })

@@ -75,6 +75,7 @@ impl Candidate {
             emergency,
             findings: Findings::default(),
             screened_by: None,
+            screened_as: None,
             decision: Decision::None,
             vars: Vars::new(),
             fields: Vars::new(),

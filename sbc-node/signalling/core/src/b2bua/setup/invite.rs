@@ -373,6 +373,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&accepted.originator.trunk().config),
         origin: Some(flow.remote.ip()),
         is_unproven: candidate.sender.is_unproven,
+        screened_as: candidate.screened_as,
         ..Leg::new(accepted.originator.trunk().clone(), uas_dialog(received, &a_tag, &flow), hop)
     };
     let mut billing = Billing {

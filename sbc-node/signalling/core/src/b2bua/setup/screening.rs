@@ -1,13 +1,14 @@
 //! Applies the screening rules to a new INVITE, and records the result with the caller's signature.
 //!
 //! Like blocked callers, only a new INVITE is screened. A call that was let in may be forwarded and
-//! transferred.
+//! transferred. Its leg remembers a change of the number for these later steps.
 
 use std::sync::Arc;
 
 use smallvec::smallvec;
 
 use super::verstat;
+use crate::b2bua::call::ScreenedAs;
 use crate::b2bua::env::{Candidate, Cx, Refuse};
 use crate::b2bua::message::identity;
 use crate::consult::LookUp;
@@ -102,6 +103,7 @@ pub(super) fn apply(cx: &Cx<'_>, candidate: &mut Candidate) -> Result<(), Refuse
 
 /// Treats the call as if its caller had asked for privacy (RFC 3325 §9.3).
 fn withhold(candidate: &mut Candidate) {
+    candidate.screened_as = Some(ScreenedAs::Withheld);
     let source = &candidate.sender.trunk.config;
     let mut draft = Draft::renaming(&candidate.request.message);
     for name in OTHER_NAMES {
@@ -121,6 +123,7 @@ fn withhold(candidate: &mut Candidate) {
 
 /// Presents `number` in place of all numbers of the caller.
 fn replace(candidate: &mut Candidate, number: Arc<str>) {
+    candidate.screened_as = Some(ScreenedAs::Replaced);
     let message = &candidate.request.message;
     let mut draft = Draft::renaming(message);
     // The signature and its verification are about the former number.
