@@ -17,6 +17,7 @@ use bytes::Bytes;
 
 use super::invite::{Accepted, NewCall};
 use super::signature::{self, CallerClaims, Passports};
+use crate::b2bua::call::ScreenedAs;
 use crate::b2bua::env::{Candidate, Cx, InboundRequest, Refuse};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal::cdr_without_call;
@@ -30,7 +31,7 @@ use crate::routing::{
 };
 use crate::sip::value::Date;
 use crate::sip::{HeaderName, Message, Scheme, UriRef, bare_user, push_escaped};
-use crate::stir::{canonical, origid};
+use crate::stir::origid;
 
 const STATUS: u16 = 302;
 /// The `q` of the Contacts, best first. Further targets are left out.
@@ -115,6 +116,12 @@ impl Response {
         let message = &candidate.request.message;
         let source = &candidate.sender.trunk.config;
         let numbers = Numbers::of(&accepted.originator.query(cx, message)?, source);
+        // The caller writes the next INVITE, so the PASSporT names the number that it has sent. That INVITE
+        // will lack a number by which a screening rule has replaced it.
+        let caller = match candidate.screened_as {
+            Some(ScreenedAs::Replaced) => None,
+            Some(ScreenedAs::Withheld) | None => signature::presented_caller(message, &numbers),
+        };
         let call = RedirectedCall {
             message,
             source,
@@ -123,8 +130,8 @@ impl Response {
             originator: &accepted.originator,
             origid: origid(candidate.id.0, cx.unix_ms()),
             with: redirect.with,
-            // The caller writes the next INVITE, so the PASSporT names the number that it has sent.
-            caller: numbers.pai.as_deref().and_then(canonical).or_else(|| canonical(&numbers.from)),
+            caller,
+            dialled: signature::dialled_number(message, candidate.named.request_uri_str(), source),
         };
         let response = match &redirect.own_uri {
             Some(numbers) => call.to_own_uri(cx, numbers, &candidate.received),
@@ -179,6 +186,8 @@ struct RedirectedCall<'a> {
     with: RedirectWith,
     /// The caller's number in canonical form; `None` if it has none to sign.
     caller: Option<String>,
+    /// See [`signature::dialled_number`].
+    dialled: Option<String>,
 }
 
 impl RedirectedCall<'_> {
@@ -314,16 +323,23 @@ impl RedirectedCall<'_> {
         let (Some(signer), Some(caller)) = (cx.env.config.signer.as_deref(), &self.caller) else {
             return Passports::new();
         };
+        let owns =
+            |number: &str| signature::is_own_number(cx, self.source, self.originator, number);
+        let diverting = signature::diverting_number(cx, signer, self.message, caller, owns);
         // The caller keeps its own PASSporTs, and ours continue those that we would accept.
         let mut theirs = Vec::new();
-        if self.source.headers.accepts(HeaderName::Identity) || self.source.is_transit() {
+        if diverting.is_some()
+            || self.source.headers.accepts(HeaderName::Identity)
+            || self.source.is_transit()
+        {
             theirs.extend(self.message.lines(HeaderName::Identity));
         }
-        let owns = || signature::is_own_number(cx, self.source, self.originator, caller);
+        let first = diverting.as_deref().unwrap_or(&numbers.to);
         let claims = CallerClaims {
-            attestation: self.source.attestation.level(owns),
+            attestation: self.source.attestation.level(|| owns(caller)),
             caller: caller.clone(),
-            way: signature::way(self.message, numbers, plain, &[]),
+            way: signature::way(self.message, first, numbers, plain, &[]),
+            dialled: if diverting.is_some() { None } else { self.dialled.clone() },
             origid: self.origid.clone(),
         };
         let customer = signature::customer(cx, self.originator);

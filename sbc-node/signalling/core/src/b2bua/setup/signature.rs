@@ -15,16 +15,18 @@ use crate::b2bua::message::gate::Gate;
 use crate::b2bua::message::{hide, identity};
 use crate::call_id::CallId;
 use crate::passport::{self, Passport, Signature};
-use crate::routing::{Hop, Numbers, TrunkConfig};
+use crate::routing::{Field, Hop, Numbers, TrunkConfig, translate_number};
 use crate::rules::Draft;
 use crate::sip::value::{Date, FromValue};
-use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef};
+use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef, bare_user};
 use crate::stir::{
     Attestation, Customer, Signer, Statement, canonical, global, may_be_global, origid,
 };
 
 /// Numbers of fewer digits are short forms that only the dialled network knows.
 const GLOBAL_MIN: usize = 8;
+/// The age up to which a verifier can be expected to accept a PASSporT that a later `div` refers to.
+const FORWARDED_AGE_MAX_S: u64 = 300;
 
 /// A call on its way to one target, as far as its signatures depend on it.
 pub(super) struct SignedCall<'a> {
@@ -34,6 +36,8 @@ pub(super) struct SignedCall<'a> {
     to: &'a Hop,
     a: &'a Leg,
     redirections: &'a Redirections,
+    /// The Request-URI as the call came to us.
+    dialled: &'a str,
     id: CallId,
     started_ms: u64,
 }
@@ -44,6 +48,8 @@ pub(super) struct CallerClaims {
     pub(super) caller: String,
     /// See [`way`].
     pub(super) way: SmallVec<[String; 2]>,
+    /// See [`dialled_number`].
+    pub(super) dialled: Option<String>,
     pub(super) origid: String,
 }
 
@@ -76,7 +82,7 @@ impl Signatures {
 
 impl<'a> SignedCall<'a> {
     pub(super) fn new(
-        account: &CallAccount<'a>,
+        account: &'a CallAccount<'_>,
         search: &'a Search,
         referred: Option<&'a Referred>,
         to: &'a Hop,
@@ -87,6 +93,7 @@ impl<'a> SignedCall<'a> {
             to,
             a: account.a,
             redirections: &search.redirections,
+            dialled: account.facts.dialled(),
             id: account.key.id,
             started_ms: account.facts.started_ms(),
         }
@@ -107,20 +114,60 @@ impl<'a> SignedCall<'a> {
             && let Some(signer) = cx.env.config.signer.as_deref()
             && let Some(claims) = self.claims(cx)
         {
-            let by = Originator::of_call(
-                cx,
-                self.a,
-                self.redirections,
-                self.redirections.forwarder.as_ref(),
-            );
-            let unix_s = cx.unix_ms() / 1_000;
-            added = passports(signer, customer(cx, &by), unix_s, claims, self.from, &theirs);
+            added = self.sign(cx, signer, claims, &theirs);
         }
         let lacks_date = !theirs.is_empty() && !self.message.has(HeaderName::Date);
         let all = added.iter().map(String::as_str).chain(theirs.iter().copied());
         let of_caller = Signature::of_caller(all);
         let needs_date = lacks_date || !added.is_empty();
         Signatures { needs_date, drops_received: self.replaces_signed_caller(), added, of_caller }
+    }
+
+    /// The PASSporTs that we add to `theirs`, which cross.
+    fn sign(
+        &self,
+        cx: &Cx<'_>,
+        signer: &dyn Signer,
+        claims: CallerClaims,
+        theirs: &[&str],
+    ) -> Passports {
+        let forwarder = self.redirections.forwarder.as_ref();
+        let by = Originator::of_call(cx, self.a, self.redirections, forwarder);
+        let customer = customer(cx, &by);
+        let unix_s = cx.unix_ms() / 1_000;
+        if let Some(forwarded) = self.forwarded_by_pbx(cx, signer, &claims) {
+            let received: SmallVec<[&str; 2]> = self.message.lines(HeaderName::Identity).collect();
+            let diversions = passports(signer, customer, unix_s, forwarded, self.from, &received);
+            // A customer's PASSporTs go on only together with our own signature.
+            if !diversions.is_empty() {
+                let held_back = received.into_iter().filter(|value| !theirs.contains(value));
+                return held_back.map(str::to_owned).chain(diversions).collect();
+            }
+        }
+        passports(signer, customer, unix_s, claims, self.from, theirs)
+    }
+
+    /// The claims for a signed call that the caller's PBX has forwarded from a number of its own.
+    fn forwarded_by_pbx(
+        &self,
+        cx: &Cx<'_>,
+        signer: &dyn Signer,
+        claims: &CallerClaims,
+    ) -> Option<CallerClaims> {
+        let owns = |number: &str| {
+            let pbx = Originator::of_call(cx, self.a, self.redirections, None);
+            is_own_number(cx, self.from, &pbx, number)
+        };
+        let first = diverting_number(cx, signer, self.message, &claims.caller, owns)?;
+        let hop = self.to;
+        let diverted = &self.redirections.diverted;
+        Some(CallerClaims {
+            attestation: claims.attestation,
+            caller: claims.caller.clone(),
+            way: way(self.message, &first, &hop.numbers, hop.plain.as_deref(), diverted),
+            dialled: None,
+            origid: claims.origid.clone(),
+        })
     }
 
     /// The claims that a signing service has to sign; `None` if the call is signed already, or cannot be.
@@ -139,10 +186,12 @@ impl<'a> SignedCall<'a> {
         if has_escaped_translation(&caller, &plain.from, plain.pai.as_deref()) {
             return None;
         }
+        let numbers = &self.to.numbers;
         let diverted = &self.redirections.diverted;
         Some(CallerClaims {
             attestation: self.from.attestation.level(|| self.owns(cx, &caller)),
-            way: way(self.message, &self.to.numbers, self.to.plain.as_deref(), diverted),
+            way: way(self.message, &numbers.to, numbers, self.to.plain.as_deref(), diverted),
+            dialled: dialled_number(self.message, self.dialled, self.from),
             origid: origid(self.id.0, self.started_ms),
             caller,
         })
@@ -190,6 +239,40 @@ pub(super) fn is_own_number(
 ) -> bool {
     caller.is_users_number(number)
         || cx.env.routing.table().owns_number(source, &format!("+{number}"))
+}
+
+/// The number from which a PBX has forwarded a signed call of `caller`, with its `+`. That is the last
+/// called number of the received PASSporTs. `None` unless the PBX `owns` it, because the signer of a `div`
+/// needs authority over that number (RFC 8946 §4.1).
+pub(super) fn diverting_number(
+    cx: &Cx<'_>,
+    signer: &dyn Signer,
+    message: &Message,
+    caller: &str,
+    owns: impl FnOnce(&str) -> bool,
+) -> Option<String> {
+    if !message.has(HeaderName::Diversion) && !message.has(HeaderName::HistoryInfo) {
+        return None;
+    }
+    let received: SmallVec<[&str; 2]> = message.lines(HeaderName::Identity).collect();
+    let traced = signer.traced(&received)?;
+    // A chain that cannot be verified is worth less than a new signature of the caller.
+    let oldest_s = (cx.unix_ms() / 1_000).saturating_sub(FORWARDED_AGE_MAX_S);
+    let is_stale = passport::read_all(received.as_slice()).iter().any(|it| it.issued_s < oldest_s);
+    let may_continue = traced.caller == caller && !is_stale && owns(&traced.called);
+    may_continue.then(|| format!("+{}", traced.called))
+}
+
+/// The number for which a signed call came to us from `source`, after `translate-in`. `None` if `uri`, its
+/// Request-URI, has a name, or if the call has no signature to compare the number with.
+pub(super) fn dialled_number(message: &Message, uri: &str, source: &TrunkConfig) -> Option<String> {
+    if !message.has(HeaderName::Identity) {
+        return None;
+    }
+    let uri = UriRef::parse(uri).ok()?;
+    let mut number = bare_user(uri.user()?, uri.is_phone()).into_owned();
+    translate_number(&source.translate_in, Field::RequestUri, &mut number);
+    canonical(&number).is_some().then_some(number)
 }
 
 /// The INVITE that a script has `changed`, without its signatures if the script has replaced their caller.
@@ -244,7 +327,7 @@ pub(super) fn passports(
     source: &TrunkConfig,
     theirs: &[&str],
 ) -> Passports {
-    let CallerClaims { attestation, caller: own, mut way, origid } = claims;
+    let CallerClaims { attestation, caller: own, mut way, dialled, origid } = claims;
     let mut passports = Passports::new();
     let caller = match signer.traced(theirs) {
         None if !may_be_global(&own) => return passports,
@@ -256,15 +339,19 @@ pub(super) fn passports(
             own
         }
         Some(traced) => {
+            // RFC 8946 §4.1: we do not sign a diversion that another network has left unsigned. It would
+            // make a replayed PASSporT valid for any number.
+            let is_accepted = source.headers.accepts(HeaderName::Identity);
+            if !is_accepted && dialled.is_some_and(|it| !is_spelling_of(&it, &traced.called)) {
+                return passports;
+            }
             // The received PASSporTs cover the diversions up to this number; ours continue from
             // there.
             match way.iter().rposition(|number| *number == traced.called) {
                 Some(at) => way.drain(..at).for_each(drop),
                 // A PBX that forwards a call may show the first number only in the PASSporT. We vouch
                 // for that diversion only if the operator accepts the PBX's Identity by name.
-                None if source.headers.accepts(HeaderName::Identity) => {
-                    way.insert(0, traced.called);
-                }
+                None if is_accepted => way.insert(0, traced.called),
                 None => return passports,
             }
             traced.caller
@@ -293,14 +380,27 @@ fn caller(call: &SignedCall<'_>) -> Option<String> {
     let numbers = &hop.numbers;
     let asserted = numbers.pai.as_deref();
     let shown = asserted.filter(|_| hide::asserts(message, call.from, config));
-    let plain = hop.plain.as_deref();
+    global_caller(message, shown.unwrap_or(&numbers.from), hop.plain.as_deref())
+}
+
+/// The number to sign for a caller that presents `numbers` to its target itself.
+pub(super) fn presented_caller(message: &Message, numbers: &Numbers) -> Option<String> {
+    let asserted = numbers.pai.as_deref().filter(|user| canonical(user).is_some());
+    let caller = global_caller(message, asserted.unwrap_or(&numbers.from), Some(numbers))?;
+    let is_untranslated = has_escaped_translation(&caller, &numbers.from, numbers.pai.as_deref());
+    (!is_untranslated).then_some(caller)
+}
+
+/// The global form (RFC 8224 §8.3) of the caller's number `shown`. `plain` are the numbers before
+/// `translate-out`.
+fn global_caller(message: &Message, shown: &str, plain: Option<&Numbers>) -> Option<String> {
     let known = [
         message.values(HeaderName::PAssertedIdentity).next().and_then(user_of),
         message.header(HeaderName::From).and_then(user_of),
         plain.and_then(|plain| plain.pai.clone()),
         plain.map(|plain| plain.from.clone()),
     ];
-    global(shown.unwrap_or(&numbers.from), known.iter().flatten().map(|known| &**known))
+    global(shown, known.iter().flatten().map(|known| &**known))
 }
 
 /// Whether a canonical number is known only in a spelling such as `800-555-0199`. The separators hide it
@@ -313,10 +413,11 @@ fn has_escaped_translation(number: &str, from: &str, asserted: Option<&str>) -> 
     spellings.peek().is_some() && spellings.all(has_separators)
 }
 
-/// The global numbers that the call was for, from the first to the current one. The target gets
+/// The global numbers that the call was for, from `first` to the current one. The target gets
 /// `numbers`, which were `plain` before its translation.
 pub(super) fn way(
     message: &Message,
+    first: &str,
     numbers: &Numbers,
     plain: Option<&Numbers>,
     diverted: &[Diverted],
@@ -332,7 +433,7 @@ pub(super) fn way(
     let diverted = diverted
         .iter()
         .filter_map(|diverted| canonical(&UriRef::parse(&diverted.uri).ok()?.user_decoded()));
-    let earlier = in_full(&numbers.to).into_iter().chain(diverted);
+    let earlier = in_full(first).into_iter().chain(diverted);
     let mut way: SmallVec<[String; 2]> = earlier.filter(|n| n.len() >= GLOBAL_MIN).collect();
     way.extend(in_full(&numbers.ruri));
     way.dedup();

@@ -6,6 +6,7 @@ use regex::Regex;
 
 use super::basic::*;
 use super::hoster::{self, A100, Cause, Hoster, prefixes, route, to};
+use super::screening::{numbers, rule};
 use super::scripts::{Verdict, script};
 use super::signatures::signing;
 use super::world::*;
@@ -14,7 +15,8 @@ use crate::contract::{EndCause, EndedBy, Input};
 use crate::net::Transport;
 use crate::routing::RedirectExtra::{ContactIdentity, Identity, RoutingNumber};
 use crate::routing::{
-    Peer, RedirectExtra, RedirectWith, RouteConfig, RouteMatch, RouteTarget, Strategy, Translation,
+    Peer, RedirectExtra, RedirectWith, RouteConfig, RouteMatch, RouteTarget, ScreenAction,
+    ScreenConditions, Strategy, Translation,
 };
 use crate::sip::{HeaderName, Message};
 
@@ -161,6 +163,42 @@ fn rfc8224_the_signature_is_over_global_numbers_in_the_header_or_in_each_contact
     assert_eq!(signed, [true, false]);
     assert!(!ask(Identity, "Privacy: id\n").has(HeaderName::Identity));
     assert!(!ask(RoutingNumber, "").has(HeaderName::Identity));
+}
+
+#[test]
+fn rfc8224_8_3_a_number_that_may_lack_its_country_code_is_not_signed() {
+    let global = Some("A 12025550100 4930123");
+    for (caller, signature) in [
+        ("2025550100", global),
+        ("+1-202-555-0100", global),
+        ("202-555-0100", None),
+        ("(202)555.0100", None),
+        ("911", None),
+    ] {
+        let mut settings = server(signing(), RouteTarget::OwnUri, &[Identity]);
+        settings.pbx.translate_in = translation("^([2-9][0-9]{9})$", "+1$1");
+        let mut w = settings.begin();
+        let invite = invite_text(&mut w, "");
+        w.says(Who::A, &invite.replace("+4989555", caller));
+        assert_eq!(w.expect(Who::A, "302").header(HeaderName::Identity), signature, "{caller}");
+    }
+}
+
+#[test]
+fn a_replacement_that_the_caller_will_not_present_is_not_signed() {
+    let mut settings = server(signing(), RouteTarget::OwnUri, &[Identity]);
+    settings.screening = vec![rule("all", ScreenConditions::default(), ScreenAction::Replace)];
+    settings.pbx.caller_id = Some("+4940111222".into());
+    assert!(!redirection(&mut settings.begin(), DIALLED, "").has(HeaderName::Identity));
+}
+
+#[test]
+fn rfc8946_a_call_that_the_caller_forwards_from_its_own_number_gets_a_div() {
+    let mut settings = server(signing(), RouteTarget::OwnUri, &[Identity]);
+    settings.pbx.callers = Some(Arc::new(numbers(&["+4930999*"])));
+    let headers = "Diversion: <sip:+4930999888@x>\nIdentity: A 4989555 4930999888\n";
+    let response = redirection(&mut settings.begin(), DIALLED, headers);
+    assert_eq!(response.header(HeaderName::Identity), Some("div 4989555 4930999888 4930123"));
 }
 
 #[test]

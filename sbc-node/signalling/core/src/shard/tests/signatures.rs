@@ -8,6 +8,7 @@ use regex::Regex;
 
 use super::basic::*;
 use super::hoster::{A100, A102, Cause, Hoster, hoster};
+use super::screening::numbers;
 use super::world::*;
 use crate::contract::{AdoptMode, Input};
 use crate::passport::Signature;
@@ -194,8 +195,12 @@ fn rfc8946_a_diversion_by_the_target_itself_is_signed() {
 
 /// An Identity value with a PASSporT that can be read, though not verified.
 pub(super) fn token(attestation: char, origid: &str, url: &str) -> String {
+    token_for("4930123", attestation, origid, url)
+}
+
+pub(super) fn token_for(called: &str, attestation: char, origid: &str, url: &str) -> String {
     let header = format!(r#"{{"alg":"ES256","ppt":"shaken","typ":"passport","x5u":"{url}"}}"#);
-    let numbers = r#""dest":{"tn":["4930123"]},"iat":1000,"orig":{"tn":"4989555"}"#;
+    let numbers = format!(r#""dest":{{"tn":["{called}"]}},"iat":1000,"orig":{{"tn":"4989555"}}"#);
     let payload = format!(r#"{{"attest":"{attestation}",{numbers},"origid":"{origid}"}}"#);
     let parts = [header, payload].map(|part| BASE64URL_NOPAD.encode(part.as_bytes()));
     format!("{}.AA;info=<{url}>;alg=ES256;ppt=shaken", parts.join("."))
@@ -203,7 +208,7 @@ pub(super) fn token(attestation: char, origid: &str, url: &str) -> String {
 
 /// Writes such PASSporTs. Their URL names the customer whose key would sign.
 #[derive(Debug)]
-struct Readable;
+pub(super) struct Readable;
 
 impl Signer for Readable {
     fn sign(&self, customer: Customer<'_>, _: u64, statement: &Statement<'_>) -> Option<String> {
@@ -216,7 +221,7 @@ impl Signer for Readable {
     }
 }
 
-fn signature_in(invite: &Message) -> Signature {
+pub(super) fn signature_in(invite: &Message) -> Signature {
     Signature::of_caller(identities(invite)).unwrap()
 }
 
@@ -261,6 +266,48 @@ fn the_signature_of_an_unknown_source_does_not_replace_ours() {
 fn rfc8946_no_diversion_is_signed_in_transit_from_a_number_that_the_call_was_not_for() {
     let (_, invite) = sent(transit(), "Identity: A 1202 4930999888\n", |text| text);
     assert_eq!(identities(&invite), ["A 1202 4930999888"]);
+}
+
+#[test]
+fn rfc8946_4_1_no_diversion_is_signed_that_another_network_has_left_unsigned() {
+    let theirs = "Identity: A 4989555 4930999888\n";
+    let replayed = |text: String| text.replace("To: <sip:+4930123@", "To: <sip:+4930999888@");
+    assert_eq!(identities(&sent(transit(), theirs, replayed).1), ["A 4989555 4930999888"]);
+    // Our own diversion of a call that came for the signed number is signed.
+    let mut settings = transit();
+    settings.two.signed = true;
+    let (mut w, invite) = sent(settings, theirs, |text| text.replace("+4930123", "+4930999888"));
+    w.answer(Who::B, &invite, 302, "b", "Contact: <sip:+4940777888@192.0.2.2:5060>\n");
+    let chain = ["A 4989555 4930999888", "div 4989555 4930999888 4940777888"];
+    assert_eq!(identities(&w.expect(Who::C, "INVITE")), chain);
+}
+
+#[test]
+fn rfc8946_a_call_that_a_pbx_forwards_from_its_own_number_keeps_its_signature_and_gets_a_div() {
+    let signed = |policy, headers: &str, theirs: &str| {
+        let mut settings = signing();
+        settings.pbx.attestation = policy;
+        settings.pbx.callers = Some(Arc::new(numbers(&["+4930999*"])));
+        let (_, invite) = sent(settings, &format!("{headers}Identity: {theirs}\n"), |text| text);
+        identities(&invite).join(",")
+    };
+    let auto = AttestationPolicy::ByOwnership;
+    let diversion = "Diversion: <sip:+4930999888@x>\n";
+    let history = "History-Info: <sip:+4930999888@x>;index=1, <sip:+4930123@x>;index=1.1\n";
+    let theirs = "A 4989555 4930999888";
+    for policy in [auto, AttestationPolicy::GATEWAY] {
+        for headers in [diversion, history] {
+            let chain = format!("{theirs},div 4989555 4930999888 4930123");
+            assert_eq!(signed(policy, headers, theirs), chain);
+        }
+    }
+    // Without a diversion, from a foreign number, or for another caller, we sign the caller ourselves.
+    for (headers, theirs) in
+        [("", theirs), (diversion, "A 4989555 4940111222"), (diversion, "A 1202 4930999888")]
+    {
+        assert_eq!(signed(auto, headers, theirs), "B 4989555 4930123", "{headers}{theirs}");
+    }
+    assert_eq!(signed(auto, &format!("Privacy: id\n{diversion}"), theirs), "");
 }
 
 #[test]
