@@ -423,7 +423,10 @@ impl Dialer<'_> {
                 cx.users.queues.note_response(referred.by.id, cx.now, response);
             }
             failure.status = 486;
-            failure.reason = "";
+            // The caller learns of a block if no other member takes the call.
+            if !failure.is_network_block() {
+                failure.reason = "";
+            }
         }
         // Its ring time is not repeated by another trunk.
         if is_member && matches!(failure.cause, Some(AttemptCause::NoAnswer)) {

@@ -44,7 +44,7 @@ impl Failure {
         }
     }
 
-    /// Whether a network has blocked the call with 603+. No other target may be tried then.
+    /// Whether a network has blocked the call with 603+. No other trunk may be tried for that number.
     pub(super) fn is_network_block(&self) -> bool {
         self.reason == NETWORK_BLOCKED
     }
@@ -69,6 +69,8 @@ impl Failure {
     pub(super) fn relayed_status(&self, to: &TrunkConfig) -> u16 {
         match (&self.cause, &self.trunk) {
             _ if self.passed => self.status,
+            // The block of a member has counted as 486, so that the other members ring on.
+            _ if self.is_network_block() => 603,
             (Some(AttemptCause::Unreachable | AttemptCause::Closed | AttemptCause::Tls(_)), _) => {
                 500
             }
