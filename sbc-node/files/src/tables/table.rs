@@ -344,12 +344,15 @@ fn titles(text: &str, separator: char, form: &Form) -> usize {
 /// name is known, so the columns come in the order of the form. A cell such as `md5=…` belongs to
 /// an entry.
 fn header(record: &StringRecord, form: &Form) -> Option<Option<Vec<Option<usize>>>> {
+    // Each row is tried as a header. The name of a column has letters, and most rows have none.
+    if !record.as_slice().contains(char::is_alphabetic) {
+        return None;
+    }
     let names: Vec<String> = record.iter().map(|cell| trim(cell).to_lowercase()).collect();
     let is = |name: &String, column: &[&str]| {
         column.contains(&name.as_str()) || column.contains(&plain_name(name).as_str())
     };
     let place = |column: &[&str]| names.iter().position(|name| is(name, column));
-    // Each row is tried as a header, and nearly all fail here.
     let first = place(form.columns.first()?)?;
     let places: Vec<Option<usize>> = form.columns.iter().map(|column| place(column)).collect();
     let named = places.iter().flatten().count();

@@ -46,6 +46,9 @@ impl Text {
             false if text.contains('\r') => text.replace('\r', "\n"),
             _ => text,
         };
+        if text.is_ascii() {
+            return Ok(Text { text, guessed });
+        }
         // macOS writes `ü` as two characters in some files, and phones send one (RFC 8265 §3.3).
         let text = match is_nfc_quick(text.chars()) {
             IsNormalized::Yes => text,

@@ -102,6 +102,10 @@ impl Dialled {
 
 /// The user part of a URI without its parameters; any other text without its parameters.
 fn user_of(text: &str) -> &str {
+    // The usual case, and that of millions of rows in a list.
+    if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'+') {
+        return text;
+    }
     let text = text.trim().trim_start_matches('<');
     let is_scheme =
         |name: &str| ["sip", "sips", "tel"].iter().any(|s| name.eq_ignore_ascii_case(s));
