@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, samples};
@@ -38,8 +38,9 @@ impl Component for CallerIdentity {
     }
 
     fn alarms(&self) -> Vec<Alarm> {
-        let mut alarms = LISTS.alarms(Instant::now());
         let running = self.in_force.load();
+        let active: Vec<_> = running.core.routing.screening().conditions().collect();
+        let mut alarms = LISTS.alarms(Instant::now(), SystemTime::now(), &active);
         for service in signing_services(&running.core.routing) {
             if let Some((count @ ALARM_AFTER.., cause)) = service.signing_counts().failures() {
                 let subject = format!("signing service {}", service.name());
@@ -53,9 +54,10 @@ impl Component for CallerIdentity {
 
 impl Source for CallerIdentity {
     fn samples(&self, out: &mut Vec<Sample>) {
-        LISTS.samples(out);
         let running = self.in_force.load();
         let table = &running.core.routing;
+        let active: Vec<_> = table.screening().conditions().collect();
+        LISTS.samples(&active, out);
         for (rule, count) in table.screening().counts() {
             samples! { out;
                 /// Calls that a `[[screen]]` has fitted.

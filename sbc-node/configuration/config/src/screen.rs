@@ -8,11 +8,12 @@ use sbc_core::routing::{
     TrunkConfig,
 };
 use sbc_core::stir::{Attestation, AttestationPolicy};
-use sbc_policy::screening_lists::LISTS;
+use sbc_policy::screening_lists::{CountryCodes, LISTS};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::value::Span;
 use super::{raw, stir};
 
 /// Each call passes the rules one by one.
@@ -41,6 +42,8 @@ pub(super) struct Screen {
     digits: Vec<usize>,
     /// The number is in this [file](screening.md#lists), which is reread when it changes. Default: any.
     list: Option<Spanned<PathBuf>>,
+    /// Raises an alarm when the file of `list` is older than this, such as `"2d"`. Default: no limit.
+    max_age: Option<Spanned<Span>>,
     /// Whether the caller [owns the number](screening.md#own-numbers). Default: any.
     own: Option<bool>,
     /// Results of the verification: `"TN-Validation-Passed"`, `"TN-Validation-Failed"`,
@@ -86,6 +89,8 @@ struct Exception {
     digits: Vec<usize>,
     /// As in `[[screen]]`. Default: any.
     list: Option<Spanned<PathBuf>>,
+    /// As in `[[screen]]`. Default: no limit.
+    max_age: Option<Spanned<Span>>,
     /// As in `[[screen]]`. Default: any.
     own: Option<bool>,
     /// As in `[[screen]]`. Default: any.
@@ -158,6 +163,7 @@ impl Screen {
             caller: self.caller.clone(),
             digits: self.digits.clone(),
             list: self.list.clone(),
+            max_age: self.max_age.clone(),
             own: self.own,
             verstat: self.verstat.clone(),
             attestation: self.attestation.clone(),
@@ -174,6 +180,7 @@ pub(super) fn convert(
     if let Some(rule) = file.screen.get(RULES_MAX) {
         cx.problem(rule.span(), format!("there are more than {RULES_MAX} screening rules"));
     }
+    let codes = CountryCodes::of(trunks.iter().flat_map(|trunk| &trunk.translate_in));
     let mut rules: Vec<ScreenRule> = Vec::new();
     for (number, raw) in (1..).zip(file.screen.iter().map(Spanned::get_ref)) {
         let mut name = format!("screen-{number}");
@@ -187,8 +194,11 @@ pub(super) fn convert(
         }
         let rule = ScreenRule {
             name: name.into(),
-            when: conditions(cx, file, &raw.conditions()),
-            unless: raw.unless.as_ref().map(|unless| conditions(cx, file, unless.get_ref())),
+            when: conditions(cx, file, &raw.conditions(), &codes),
+            unless: raw
+                .unless
+                .as_ref()
+                .map(|unless| conditions(cx, file, unless.get_ref(), &codes)),
             action: action(cx, raw),
         };
         check_trunks(cx, file, raw, &rule, trunks);
@@ -198,7 +208,15 @@ pub(super) fn convert(
     rules
 }
 
-fn conditions(cx: &mut Context<'_>, file: &raw::File, raw: &Exception) -> ScreenConditions {
+fn conditions(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    raw: &Exception,
+    codes: &CountryCodes,
+) -> ScreenConditions {
+    if let (Some(max_age), None) = (&raw.max_age, &raw.list) {
+        cx.problem(max_age.span(), "max-age needs list");
+    }
     stir::check_sources(cx, file, &raw.source);
     if let Some(name) = &raw.lookup
         && !file.lookup.iter().any(|lookup| lookup.get_ref().name.get_ref() == name.get_ref())
@@ -213,7 +231,8 @@ fn conditions(cx: &mut Context<'_>, file: &raw::File, raw: &Exception) -> Screen
         tenants: raw.tenant.clone(),
         prefixes: number_set(cx, &blocks.collect::<Vec<_>>()),
         digits: raw.digits.clone(),
-        list: raw.list.as_ref().map(|path| list(cx, file, path)),
+        list: raw.list.as_ref().map(|path| list(cx, file, path, codes)),
+        list_max_age: raw.max_age.as_ref().map(|max_age| max_age.get_ref().0),
         is_own: raw.own,
         verstats: raw.verstat.iter().map(|verstat| verstat.as_str()).collect(),
         attestations: raw.attestation.iter().map(|level| level.attestation()).collect(),
@@ -221,17 +240,25 @@ fn conditions(cx: &mut Context<'_>, file: &raw::File, raw: &Exception) -> Screen
     }
 }
 
-fn list(cx: &mut Context<'_>, file: &raw::File, path: &Spanned<PathBuf>) -> Arc<NumberList> {
+fn list(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    path: &Spanned<PathBuf>,
+    codes: &CountryCodes,
+) -> Arc<NumberList> {
     // These nodes screen no calls, and need not have the file.
     if file.is_witness() || super::fleet::is_front(file) {
         return Arc::default();
     }
-    let (list, faults) = LISTS.of(&cx.path(path.get_ref()));
+    let opened = LISTS.of(&cx.path(path.get_ref()), codes);
     // Another program writes the file, and its failure must not keep a node from starting.
-    for line in faults.lines() {
+    for line in opened.faults.lines() {
         cx.mistake(path.span(), format!("{}: {line}", path.get_ref().display()));
     }
-    list
+    if let Some(warning) = opened.warning {
+        cx.warning(path.span(), format!("{}: {warning}", path.get_ref().display()));
+    }
+    opened.list
 }
 
 fn number_set(cx: &mut Context<'_>, texts: &[Spanned<String>]) -> Option<NumberSet> {

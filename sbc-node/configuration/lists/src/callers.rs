@@ -1,11 +1,13 @@
 //! The lists of screening rules: one number or block in each row, as spreadsheets save them.
 
+use std::borrow::Cow;
 use std::io::Read as _;
 use std::path::Path;
 
 use sbc_files::tables::{self, Faults, Form, Row, Text, read_rows};
 use sbc_routing::routing::{NumberPattern, NumberSet, NumberSetBuilder};
 
+use crate::country_codes::{CountryCodes, Notation};
 use crate::number;
 
 /// The largest file. It has room for 80 million numbers.
@@ -36,11 +38,47 @@ const FORM: Form = Form {
     needs: 1,
 };
 
-/// The entries of a file that can be read, and its faults.
-pub fn read(path: &Path) -> (NumberSet, Faults) {
+/// The content of a list's file.
+#[derive(Debug, Default)]
+pub struct CallerList {
+    /// The entries that can be read.
+    pub set: NumberSet,
+    pub faults: Faults,
+    /// The list has national numbers, and no trunk adds a country code. Its callers may be national too.
+    pub warning: Option<String>,
+}
+
+/// The rows of one notation.
+#[derive(Default)]
+struct Tally {
+    count: usize,
+    /// Its line and its cell.
+    first: Option<(usize, String)>,
+}
+
+impl Tally {
+    fn add(&mut self, row: &Row<'_>) {
+        self.count += 1;
+        self.first.get_or_insert_with(|| (row.line, row.get(0).to_owned()));
+    }
+
+    /// The first line, and one message about all rows, if there are any.
+    fn lack_country_code(&self) -> Option<(usize, String)> {
+        let (line, cell) = self.first.as_ref()?;
+        let others =
+            if self.count > 1 { format!(" ({} such rows)", self.count) } else { String::new() };
+        let message = format!(
+            "\"{cell}\" seems to lack its country code{others}, so it would fit no caller in E.164: write \
+             + and the country code before each number, and in a spreadsheet make the column a text column"
+        );
+        Some((*line, message))
+    }
+}
+
+pub fn read(path: &Path, codes: &CountryCodes) -> CallerList {
     match text_of(path) {
-        Ok(text) => parse(&text),
-        Err(fault) => (NumberSet::default(), Faults::whole(fault)),
+        Ok(text) => parse(&text, codes),
+        Err(fault) => CallerList { faults: Faults::whole(fault), ..CallerList::default() },
     }
 }
 
@@ -55,22 +93,40 @@ fn text_of(path: &Path) -> Result<Text, String> {
     }
 }
 
-/// The entries of a text that can be read, and its faults.
-pub fn parse(text: &Text) -> (NumberSet, Faults) {
+pub fn parse(text: &Text, codes: &CountryCodes) -> CallerList {
     let mut builder = NumberSetBuilder::default();
     let mut entries = 0;
     let mut titles = 0;
+    let mut national = Tally::default();
+    let mut ambiguous = Tally::default();
+    let mut has_lost_plus = false;
     let mut faults = read_rows(text, &FORM, |row| {
         // The table reader passes over titles only if a header follows them.
-        let is_words = !row.has_header() && row.get(0).starts_with(char::is_alphabetic);
-        if entries == 0 && titles < TITLES_MAX && is_words && !number::is_entry(row.get(0)) {
+        let may_be_title = entries == 0 && titles < TITLES_MAX && !row.has_header();
+        if may_be_title
+            && row.get(0).starts_with(char::is_alphabetic)
+            && !number::is_entry(row.get(0))
+        {
             titles += 1;
             return Ok(());
         }
         if entries == ENTRIES_MAX {
             return Err(format!("a list has at most {ENTRIES_MAX} entries"));
         }
-        builder.add(entry(row)?);
+        let plain = plain_entry(row)?;
+        let notation = codes.notation(&plain);
+        let pattern = if notation == Notation::NorthAmerican {
+            ["+1", &plain].concat().parse::<NumberPattern>()
+        } else {
+            plain.parse()
+        };
+        builder.add(pattern.map_err(|error| format!("\"{}\": {error}", row.get(0)))?);
+        match notation {
+            Notation::Complete | Notation::NorthAmerican => {}
+            Notation::HomeWithoutPlus => has_lost_plus = true,
+            Notation::Ambiguous => ambiguous.add(row),
+            Notation::National => national.add(row),
+        }
         entries += 1;
         Ok(())
     });
@@ -81,10 +137,23 @@ pub fn parse(text: &Text) -> (NumberSet, Faults) {
     if faults.is_empty() && titles > 0 && entries == 0 {
         faults.add(0, "the file has text, but no number");
     }
-    (builder.finish(), faults)
+    // A spreadsheet that has removed the + of some numbers has removed that of the foreign ones too.
+    if national.count == 0 && !has_lost_plus {
+        national = ambiguous;
+    }
+    let mut warning = None;
+    match national.lack_country_code() {
+        Some((line, message)) if codes.is_empty() => {
+            warning = Some(format!("line {line}: {message}"))
+        }
+        Some((line, message)) => faults.add(line, message),
+        None => {}
+    }
+    CallerList { set: builder.finish(), faults, warning }
 }
 
-fn entry(row: &Row<'_>) -> Result<NumberPattern, String> {
+/// The number or block of a row, without marks and separators.
+fn plain_entry<'r>(row: &'r Row<'_>) -> Result<Cow<'r, str>, String> {
     let cell = row.get(0);
     // A further number may be the end of a range, or the rest of this one after a decimal comma.
     let is_unnamed = |position| row.name_at(position).is_none_or(str::is_empty);
@@ -99,8 +168,7 @@ fn entry(row: &Row<'_>) -> Result<NumberPattern, String> {
     // Nearly all rows of a large list are plain E.164, which needs none of the rules for cells.
     let digits = cell.strip_prefix('+').unwrap_or(cell);
     let is_plain = digits.len() <= number::DIGITS_MAX && digits.bytes().all(|b| b.is_ascii_digit());
-    let pattern = if is_plain { cell.parse() } else { number::read(cell)?.plain.parse() };
-    pattern.map_err(|error| format!("\"{cell}\": {error}"))
+    Ok(if is_plain { cell.into() } else { number::read(cell)?.plain.into() })
 }
 
 #[cfg(test)]
@@ -108,8 +176,55 @@ mod tests {
     use super::*;
 
     fn list(bytes: impl Into<Vec<u8>>) -> Result<NumberSet, String> {
-        let (set, faults) = parse(&Text::of(bytes.into()).unwrap());
-        faults.or(set).map_err(|faults| faults.to_string())
+        list_in(&[], bytes)
+    }
+
+    fn list_in(codes: &[&str], bytes: impl Into<Vec<u8>>) -> Result<NumberSet, String> {
+        let list = parse(&Text::of(bytes.into()).unwrap(), &CountryCodes::new(codes));
+        list.faults.or(list.set).map_err(|faults| faults.to_string())
+    }
+
+    #[test]
+    fn numbers_whose_country_is_certain_give_the_clean_list() {
+        let american = "+12025550100\n+442079460000\n+1900*\n911\n";
+        let german = "+493012345678\n+442079460000\n+49900*\n110\n";
+        for (code, clean, other) in [
+            ("1", american, "2025550100\n+442079460000\n+1900*\n911\n"),
+            ("1", american, "(202) 555-0100\n442079460000\n+1900*\n911\n"),
+            ("1", american, "12025550100\n442079460000\n+1900*\n911\n"),
+            ("49", german, "442079460000\n493012345678\n+49900*\n110\n"),
+        ] {
+            assert_eq!(list_in(&[code], other), Ok(list(clean).unwrap()), "{other}");
+        }
+        assert!(list_in(&["1"], "1900*\n").unwrap().contains("+19005550100"));
+    }
+
+    #[test]
+    fn other_national_numbers_are_named_with_the_remedy() {
+        for (codes, row) in [
+            (&["49"][..], "030 12345678"),
+            (&["49"], "3012345678"),
+            (&["49"], "15112345678"),
+            (&["49"], "0900*"),
+            (&["33"], "612345678"),
+            (&["1"], "5550100"),
+            (&["1"], "900*"),
+            (&["1"], "02079460000"),
+            (&["1", "44"], "2025550100"),
+        ] {
+            let faults = list_in(codes, format!("+4940777\n{row}\n{row}\n")).unwrap_err();
+            let cause = format!("line 2: \"{row}\" seems to lack its country code (2 such rows)");
+            assert!(faults.starts_with(&cause) && faults.contains("write +"), "{faults}");
+        }
+    }
+
+    #[test]
+    fn without_a_known_country_national_numbers_load_with_a_warning() {
+        for row in ["2025550100", "03012345678"] {
+            let list = parse(&Text::of(row.into()).unwrap(), &CountryCodes::default());
+            assert!(list.faults.is_empty() && list.set.contains(row));
+            assert!(list.warning.unwrap().contains("country code"));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 pub mod bans;
 pub mod callers;
+pub mod country_codes;
 pub mod number;
 #[cfg(test)]
 mod properties;

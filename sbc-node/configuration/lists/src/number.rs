@@ -9,7 +9,7 @@ use sbc_routing::routing::NumberPattern;
 /// The longest number of E.164.
 pub(crate) const DIGITS_MAX: usize = 15;
 /// A shorter number is an extension or a service.
-const SUBSCRIBER_DIGITS_MIN: usize = 7;
+pub(crate) const SUBSCRIBER_DIGITS_MIN: usize = 7;
 /// Fewer digits may be only the codes of a country and an area, and an exchange: `+1 212 555`.
 const COMPLETE_DIGITS_MIN: usize = 8;
 /// Hardly any national plan continues after this many digits with a last group: `+55 11 91234`.

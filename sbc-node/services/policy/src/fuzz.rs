@@ -27,7 +27,7 @@ pub fn fuzz_policy(data: &[u8]) {
         assert!(!table.is_empty());
     }
     if let Ok(text) = Text::of(data.to_vec()) {
-        let (numbers, _faults) = sbc_lists::callers::parse(&text);
-        assert!(numbers.len() <= text.text.len());
+        let list = sbc_lists::callers::parse(&text, &Default::default());
+        assert!(list.set.len() <= text.text.len());
     }
 }

@@ -47,6 +47,7 @@ fn a_wrong_rule_signer_or_service_is_named() {
         ("", "[[screen]]\nthen = \"pass\"\nsource = \"x\"", "there is no trunk \"x\""),
         ("", "[[screen]]\nthen = \"pass\"\nunless = { lookup = \"x\" }", "there is no lookup"),
         ("", "[[screen]]\nthen = \"pass\"\ncaller = \"abc\"", "consists of digits"),
+        ("", "[[screen]]\nthen = \"pass\"\nmax-age = \"2d\"", "max-age needs list"),
         ("caller-id = \"+49*\"", "", "not a block"),
         ("signed-by = \"x\"", "", "there is no trunk \"x\""),
         ("", signer, "needs source or tenant"),
@@ -65,6 +66,26 @@ fn a_list_with_wrong_rows_fails_the_check_but_not_the_start() {
     let config = check_with(&text, dir.path()).unwrap();
     assert!(config.mistakes[0].message.starts_with("dno.csv: line 2: "), "{:?}", config.mistakes);
     assert!(config.routing.screening[0].when.list.as_ref().unwrap().contains("+12025550100"));
+}
+
+#[test]
+fn a_list_of_national_numbers_is_completed_or_named() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("dno.csv"), "2025550100\n").unwrap();
+    let with_replacements = |replacements: &[&str]| {
+        let rule = |replace: &&str| format!("{{ match = '^(.+)$', replace = '{replace}' }}");
+        let rules: Vec<String> = replacements.iter().map(rule).collect();
+        let screen = "[[screen]]\nlist = \"dno.csv\"\nmax-age = \"2d\"\nthen = \"refuse\"";
+        let text = with_keys(&format!("translate-in = [{}]", rules.join(", ")), "", screen);
+        check_with(&text, dir.path()).unwrap()
+    };
+    let is_named = |problem: &Problem| problem.message.contains("lack its country code");
+    let american = with_replacements(&["+$1", "+1202$1", "+1$1"]);
+    let when = &american.routing.screening[0].when;
+    assert!(american.mistakes.is_empty() && when.list.as_ref().unwrap().contains("+12025550100"));
+    assert_eq!(when.list_max_age.unwrap().as_secs(), 2 * 86_400);
+    assert!(with_replacements(&["+49$1"]).mistakes.iter().any(is_named));
+    assert!(with_replacements(&[]).mentioned.doubts.iter().any(is_named));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -16,6 +17,9 @@ use crate::stir::Attestation;
 
 /// The reason phrase that makes a 603 a "603+" (ATIS-1000099).
 pub const NETWORK_BLOCKED: &str = "Network Blocked";
+
+/// The user part of a caller that withholds its number (RFC 3323 §4.1.1.3).
+pub(super) const NOBODY: &str = "anonymous";
 
 /// The most look-ups that the rules cause for one call.
 const LOOKUPS_MAX: usize = 8;
@@ -70,6 +74,8 @@ pub struct ScreenConditions {
     /// Lengths of the number. A name has 0 digits.
     pub digits: Vec<usize>,
     pub list: Option<Arc<NumberList>>,
+    /// The age of the list's file that raises an alarm. The list applies at any age.
+    pub list_max_age: Option<Duration>,
     pub is_own: Option<bool>,
     pub verstats: Vec<&'static str>,
     /// `None` stands for a call without a valid signature.
@@ -210,8 +216,13 @@ impl Screening {
         self.rules.iter().any(|(rule, _)| rule.when.takes_source(source))
     }
 
+    /// The conditions and the exceptions of all rules.
+    pub fn conditions(&self) -> impl Iterator<Item = &ScreenConditions> {
+        self.rules.iter().flat_map(|(rule, _)| rule.conditions())
+    }
+
     pub fn has_lookups(&self) -> bool {
-        self.rules.iter().flat_map(|(rule, _)| rule.conditions()).any(|it| it.lookup.is_some())
+        self.conditions().any(|it| it.lookup.is_some())
     }
 
     /// The lookups whose answers the rules may need for a call, each with the number to look up.
