@@ -317,16 +317,6 @@ async fn explain(
         unix_s: if request.at_s == 0 { unix_ms() / 1_000 } else { request.at_s },
         ..RouteQuery::default()
     };
-    let is_call = method.as_ref().is_none_or(|method| *method == Method::Invite);
-    // The rules see the caller ID of a user, which the request does not name.
-    let is_screened = is_call && !is_proxied && !trunk.config.users && !caller.is_empty();
-    let rule = table.screening_rule_for(&trunk.config, own_tenant, caller).filter(|_| is_screened);
-    let screening = rule.map(|rule| {
-        let (name, action) = (&rule.name, rule.action.as_str());
-        format!(
-            "screening rule {name} applies before the routes, except in an emergency call: {action}"
-        )
-    });
     let explanation = table.explain(Instant::now(), trunk, &query);
     let redirection = explanation.is_redirected.then(|| (302, "Moved Temporarily".to_owned()));
     let (status, reason) = explanation.refusal.or(redirection).unwrap_or_default();
@@ -344,7 +334,7 @@ async fn explain(
         target(&running.config.peer_names, hop, notes)
     };
     Ok(pb::ExplainRouteReply {
-        steps: remark.into_iter().chain(screening).chain(explanation.steps).collect(),
+        steps: remark.into_iter().chain(explanation.steps).collect(),
         route: explanation.route.as_deref().unwrap_or_default().to_owned(),
         targets: explanation.targets.into_iter().map(with_notes).collect(),
         status: status.into(),

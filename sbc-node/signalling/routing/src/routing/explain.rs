@@ -5,8 +5,11 @@ use std::time::Instant;
 
 use super::group::Strategy;
 use super::rates::Price;
+use super::screening::{NETWORK_BLOCKED, NOBODY, ScreenAction, ScreenRule};
 use super::table::Table;
-use super::{Hop, Numbers, ProxyOptions, Redirecting, Reject, RouteQuery, Trunk};
+use super::{
+    Field, Hop, Numbers, ProxyOptions, Redirecting, Reject, RouteQuery, Trunk, TrunkConfig,
+};
 use crate::net::Mode;
 use crate::servers::Precedence;
 use crate::sip::{Method, bare_user};
@@ -31,7 +34,7 @@ impl Table {
     pub fn explain(&self, now: Instant, source: &Trunk, query: &RouteQuery<'_>) -> Explanation {
         let mut explanation = Explanation::default();
         let dialled = bare_user(query.ruri_user, query.phones.ruri);
-        let mut numbers = Numbers::of(query, &source.config);
+        let numbers = Numbers::of(query, &source.config);
         if numbers.ruri != dialled {
             let step =
                 format!("translate-in of {} makes {dialled} {}", source.name(), numbers.ruri);
@@ -46,13 +49,22 @@ impl Table {
             Redirecting::Never
         };
         let is_local = query.is_local || query.ruri_host.is_empty();
-        let query = &RouteQuery { redirecting, is_local, ..*query };
+        let mut query = RouteQuery { redirecting, is_local, ..*query };
         if is_emergency {
             explanation.steps.push("this is an emergency call: no limit refuses it".to_owned());
         } else if is_call && let Err(reject) = self.screen_caller(source, query.from_user) {
             explanation.refusal = Some(refusal(&reject));
             return explanation;
         }
+        let is_screened = is_call && !is_emergency && source.config.mode == Mode::B2bua;
+        if is_screened && let Some(rule) = self.screening_rule_of(&source.config, &query) {
+            explain_screening(rule, &source.config, &mut query, &mut explanation);
+            if explanation.refusal.is_some() {
+                return explanation;
+            }
+        }
+        let query = &query;
+        let mut numbers = Numbers::of(query, &source.config);
         let chosen = self.retrace(source, query, &mut numbers, &mut explanation.steps);
         let strategy = chosen.first().map(|(strategy, ..)| *strategy);
         explanation.steps.extend(strategy.and_then(|it| describe_hash(it, query, &numbers)));
@@ -93,6 +105,48 @@ impl Table {
         }
         explanation
     }
+}
+
+/// Adds the decision of a screening rule to an explanation, and gives the query the caller that the routes
+/// then see.
+fn explain_screening<'a>(
+    rule: &ScreenRule,
+    source: &'a TrunkConfig,
+    query: &mut RouteQuery<'a>,
+    explanation: &mut Explanation,
+) {
+    let effect = match (&rule.action, source.caller_id.as_deref()) {
+        (ScreenAction::Count, _) => "counts the call".to_owned(),
+        (ScreenAction::Pass, _) => "lets the call pass".to_owned(),
+        (ScreenAction::Replace, Some(number)) => {
+            if source.users {
+                query.caller_id = Some(number);
+            } else if !query.from_user.eq_ignore_ascii_case(NOBODY) {
+                query.from_user = number;
+                // `translate-in` does not apply to the trunk's caller ID.
+                query.foreign = &[Field::RequestUri, Field::To];
+            }
+            format!("replaces the caller's number by {number}")
+        }
+        (ScreenAction::Withhold, _) | (ScreenAction::Replace, None) => {
+            query.withheld = true;
+            if source.trusted || source.users {
+                query.has_withheld_from = true;
+            } else {
+                query.from_user = NOBODY;
+            }
+            "withholds the caller's number".to_owned()
+        }
+        (ScreenAction::Block(_), _) => {
+            explanation.refusal = Some((603, NETWORK_BLOCKED.to_owned()));
+            "blocks the call".to_owned()
+        }
+        (ScreenAction::Refuse, _) => {
+            explanation.refusal = Some((403, "Forbidden".to_owned()));
+            "refuses the call".to_owned()
+        }
+    };
+    explanation.steps.push(format!("screening rule {} {effect}", rule.name));
 }
 
 fn refusal(reject: &Reject) -> (u16, String) {

@@ -215,6 +215,49 @@ fn a_route_is_explained_step_by_step() {
     assert_eq!(explanation.refusal, Some((404, "Not Found".to_owned())));
 }
 
+/// Explains a call from the PBX, whose only rule applies to the numbers in `+4989*`.
+fn screened(action: ScreenAction, query: &RouteQuery<'_>) -> Explanation {
+    let mut c = config();
+    c.trunks[0].caller_id = Some("+4930555100".into());
+    c.admission.emergency = vec!["112".into()];
+    let prefixes = Some(["+4989*".parse().unwrap()].into_iter().collect());
+    let when = ScreenConditions { prefixes, ..ScreenConditions::default() };
+    c.screening = vec![ScreenRule { name: "dno".into(), when, unless: None, action }];
+    let routing = build(c);
+    routing.table().explain(Instant::now(), &get(&routing, "pbx"), query)
+}
+
+#[test]
+fn the_explanation_of_a_call_that_a_rule_stops_has_no_route() {
+    let user = crate::user_id::UserId::new("101@a.example");
+    let of_trunk = RouteQuery { from_user: "+4989123456", ..query("+4977") };
+    let unlisted_user = RouteQuery { from_user: "101", user: Some(&user), ..of_trunk };
+    let by_name = RouteQuery { user: Some(&user), ..of_trunk };
+    let by_caller_id = RouteQuery { caller_id: Some("+4989123456"), ..unlisted_user };
+    for call in [&of_trunk, &by_name, &by_caller_id] {
+        let refused = screened(ScreenAction::Refuse, call);
+        assert_eq!(refused.steps, ["screening rule dno refuses the call"]);
+        assert_eq!((refused.route, refused.targets.len()), (None, 0));
+        assert_eq!(refused.refusal, Some((403, "Forbidden".to_owned())));
+        let blocked = screened(ScreenAction::Block("".into()), call);
+        assert_eq!(blocked.refusal, Some((603, "Network Blocked".to_owned())));
+    }
+    let emergency = RouteQuery { ruri_user: "112", ..of_trunk };
+    let transfer = RouteQuery { scope: Some("a.example"), ..of_trunk };
+    for call in [&unlisted_user, &emergency, &transfer] {
+        assert_eq!(screened(ScreenAction::Refuse, call).refusal, None);
+    }
+}
+
+#[test]
+fn an_explanation_goes_on_with_the_caller_that_a_rule_leaves() {
+    let call = RouteQuery { from_user: "+4989123456", ..query("+4977") };
+    let numbers = |action| screened(action, &call).targets.remove(0).numbers;
+    assert_eq!(numbers(ScreenAction::Count).from, "+4989123456");
+    assert_eq!(numbers(ScreenAction::Replace).from, "+4930555100");
+    assert!(numbers(ScreenAction::Withhold).withheld);
+}
+
 #[test]
 fn a_route_has_its_hours() {
     let mut c = config();

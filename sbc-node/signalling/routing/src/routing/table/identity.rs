@@ -7,9 +7,9 @@ use smallvec::{SmallVec, smallvec};
 
 use super::Table;
 use crate::routing::request::in_context;
-use crate::routing::screening::{PresentedNumber, ScreenRule, ScreenedCall, Screening};
+use crate::routing::screening::{NOBODY, PresentedNumber, ScreenRule, ScreenedCall, Screening};
 use crate::routing::telephone::Dialled;
-use crate::routing::{Field, Hop, Numbers, TrunkConfig, translate_number};
+use crate::routing::{Field, Hop, Numbers, RouteQuery, TrunkConfig, translate_number};
 use crate::servers::Precedence;
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user, percent_decode};
@@ -34,6 +34,41 @@ impl Table {
         self.screening.preview(&ScreenedCall {
             source,
             tenant: tenant.map(Into::into),
+            numbers: forms.into_iter().map(presented).collect(),
+            verification: None,
+            answers: &[],
+        })
+    }
+
+    /// The rule that would decide about the call of a query, without any lookup or verification. A user is
+    /// taken to have authenticated. `None` also if the query names no caller.
+    pub(in crate::routing) fn screening_rule_of(
+        &self,
+        source: &TrunkConfig,
+        query: &RouteQuery<'_>,
+    ) -> Option<&ScreenRule> {
+        let is_transfer = query.scope.is_some() && query.tenant.is_none();
+        if query.from_user.is_empty() || is_transfer {
+            return None;
+        }
+        let Some(user) = query.user else {
+            return self.screening_rule_for(source, query.tenant, query.from_user);
+        };
+        let forms = match query.caller_id {
+            Some(number) => smallvec![number.to_owned()],
+            None if query.from_user == NOBODY => return None,
+            None => forms_of_user(source, Field::From, query.from_user),
+        };
+        // The registrar checks that From names the user, unless the trunk allows foreign callers.
+        let is_users = !source.foreign_callers
+            || query.known_users.is_some_and(|known| known.users.knows(user.aor()));
+        let presented = |text: String| PresentedNumber {
+            is_own: is_users || self.owns_number(source, &text),
+            text,
+        };
+        self.screening.preview(&ScreenedCall {
+            source,
+            tenant: Some(query.tenant.unwrap_or(user.domain()).into()),
             numbers: forms.into_iter().map(presented).collect(),
             verification: None,
             answers: &[],
@@ -80,8 +115,6 @@ impl Table {
     }
 }
 
-/// The user part of a caller that withholds its number (RFC 3323 §4.1.1.3).
-const NOBODY: &str = "anonymous";
 /// The headers besides From in which a caller presents a number.
 const IDENTITY_HEADERS: [HeaderName; 3] =
     [HeaderName::PAssertedIdentity, HeaderName::PPreferredIdentity, HeaderName::RemotePartyId];
