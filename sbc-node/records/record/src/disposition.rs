@@ -116,6 +116,12 @@ impl Attempt {
         self.status == 404 && self.cause == Some(AttemptCause::Offline)
     }
 
+    /// Whether the target has answered `603 Network Blocked` (ATIS-1000099). `said` begins with that phrase.
+    pub(crate) fn is_network_block(&self) -> bool {
+        let phrase = self.said.as_deref().and_then(|said| said.split(';').next());
+        self.status == 603 && phrase.is_some_and(|it| it.eq_ignore_ascii_case("Network Blocked"))
+    }
+
     fn has_missed_callee(&self) -> bool {
         match &self.cause {
             None => matches!(self.status, 404 | 408 | 410 | 480 | 486 | 487 | 600..),

@@ -17,7 +17,7 @@ use crate::grounds::{Grounds, Unusable};
 use crate::media::{Side, StreamStats};
 use crate::net::Transport;
 use crate::passport::Signature;
-use crate::routing::{RejectCause, TrunkConfig};
+use crate::routing::{NETWORK_BLOCKED, RejectCause, TrunkConfig};
 use crate::script::Vars;
 
 impl Cdr {
@@ -102,6 +102,9 @@ impl Cdr {
             (EndedBy::Callee, false) => match (self.status, self.last_cause()) {
                 (403, Some(AttemptCause::Password(why))) => why.to_string(),
                 (486 | 600, _) => "the called side is busy".to_owned(),
+                (603, _) if self.reason == NETWORK_BLOCKED => {
+                    "a network blocked the call".to_owned()
+                }
                 (603, _) => "the called side declined".to_owned(),
                 (404 | 410 | 484 | 604, _) => "the called side does not know the number".to_owned(),
                 (480, _) => "the called side is not available".to_owned(),
@@ -219,12 +222,20 @@ impl CdrAttempt {
     /// The reason why the target did not take the call, as a phrase for operators; `None` if it
     /// did.
     pub fn failure(&self) -> Option<String> {
-        let answer =
-            || format!("answered {} {}", self.status, crate::sip::reason_phrase(self.status));
+        let answer = || format!("answered {} {}", self.status, self.phrase());
         match &self.cause {
             Some(cause) => Some(cause.words()),
             None => (self.status >= 300).then(answer),
         }
+    }
+
+    /// The usual phrase of the status, or that of a 603+ (ATIS-1000099), with which `said` begins.
+    fn phrase(&self) -> &'static str {
+        let own = self.said.as_deref().and_then(|said| said.split(';').next());
+        if self.status == 603 && own.is_some_and(|it| it.eq_ignore_ascii_case(NETWORK_BLOCKED)) {
+            return NETWORK_BLOCKED;
+        }
+        crate::sip::reason_phrase(self.status)
     }
 }
 
@@ -270,13 +281,6 @@ pub struct CdrIdentity {
     pub rule: Option<Box<str>>,
     /// The word for the action of `rule`.
     pub action: Option<Box<str>>,
-}
-
-impl CdrIdentity {
-    /// Whether a screening rule has replaced or withheld the caller's number.
-    pub(crate) fn has_changed_caller(&self) -> bool {
-        matches!(self.action.as_deref(), Some("replace" | "withhold"))
-    }
 }
 
 /// The maximum number of takeovers that a CDR lists.

@@ -220,6 +220,12 @@ mod tests {
                 "forbidden",
                 "It said: No credit.",
             ),
+            (failed(json!({ "status": 603 })), "declined", "declined the call"),
+            (
+                failed(json!({ "status": 603, "said": "network blocked; SIP;cause=603" })),
+                "network-blocked",
+                "blocked the call",
+            ),
             (failed(json!({ "status": 404 })), "number", "+49301234"),
             (failed(json!({ "status": 503 })), "far-end-trouble", "it answered 503"),
             (record(json!({ "cause": "no-ack" })), "no-ack", "`advertise`"),

@@ -210,6 +210,14 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
     let number = record.called_number.as_deref().map_or_else(|| called(record), names::readable);
     let (kind, what, advice) = match status {
         486 | 600 => ("busy", format!("{number} was busy."), "Nothing is broken."),
+        603 if attempt.is_network_block() => (
+            "network-blocked",
+            format!(
+                "{target} or a network behind it blocked the call to {number} as unwanted.{said}"
+            ),
+            "The called person did not decline it. If the call is legitimate, complain to the contact in the \
+             Reason header.",
+        ),
         603 | 607 | 608 => (
             "declined",
             format!("{target} declined the call to {number}.{said}"),

@@ -35,6 +35,7 @@ fn the_caller_gets_the_phrase_and_the_reason_at_once_and_no_other_target_is_trie
         w.nothing(Who::C);
         w.assert_clean();
         assert_eq!(w.cdrs[0].reason, "Network Blocked");
+        assert_eq!(w.cdrs[0].attempts[0].failure().unwrap(), "answered 603 Network Blocked");
     }
 }
 
