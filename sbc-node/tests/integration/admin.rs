@@ -97,7 +97,8 @@ fn sighup_applies_the_file_or_changes_nothing() {
         };
         (value("applied"), value("refused"))
     };
-    assert_eq!(counts(), (Some(1.0), Some(0.0)));
+    // A reload is counted when it ends, which is after its activation.
+    eventually("the count", || (counts() == (Some(1.0), Some(0.0))).then_some(()));
     node.edit(|text| text.replace("max-calls = 7", "max-calls = 8\nnonsense = 1"));
     node.proc.signal(Signal::SIGHUP);
     eventually("the refusal", || (counts() == (Some(1.0), Some(1.0))).then_some(()));

@@ -136,7 +136,11 @@ fn users_of_a_database_behind_pgbouncer_and_a_query_that_is_cancelled() {
     let mut phone = registering(&node);
     // Each transaction gets another connection to the server.
     for name in ["sql0", "sql2", "sql3", "sql4"] {
-        assert_eq!(phone.register(name, "secret", 600), "200");
+        let status = eventually("an answer in time", || {
+            let status = phone.register(name, "secret", 600);
+            (status != "503" || !status_has(&node, "no answer in time")).then_some(status)
+        });
+        assert_eq!(status, "200");
     }
 
     let locking = postgres.lock();

@@ -266,6 +266,7 @@ async fn kept_too_long(lifetime: Lifetime, addresses: [&str; 2], phase_ms: u64) 
         floating.take(&placed(address)).expect("take");
     }
     tokio::time::sleep(Duration::from_millis(phase_ms)).await;
+    let before_refresh = Instant::now();
     assert!(floating.refresh().failed.is_empty());
     let begin = Instant::now();
     for address in addresses {
@@ -276,7 +277,7 @@ async fn kept_too_long(lifetime: Lifetime, addresses: [&str; 2], phase_ms: u64) 
             );
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        let after = begin.elapsed();
+        let after = before_refresh.elapsed();
         eprintln!("{address} gone after {after:?}, phase {phase_ms} ms");
         assert!(after > Duration::from_millis(900), "{address}: {after:?}");
     }

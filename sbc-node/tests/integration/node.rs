@@ -49,7 +49,8 @@ fn check_prints_each_problem_with_its_line_and_exits_2() {
 
 #[test]
 fn a_call_is_carried_listed_traced_counted_and_recorded() {
-    let node = Node::start();
+    // The trace would show retransmissions too.
+    let node = Node::start_with("[sip]\nt1 = \"4s\"");
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let invite = caller.invite(node.inside, "1");
     caller.send(node.inside, &invite);

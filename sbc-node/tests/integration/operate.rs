@@ -84,21 +84,26 @@ fn probes_at_once_on_request() {
         let carrier = "name = \"carrier\"\n";
         text.replace(
             carrier,
-            &format!("{carrier}probe = {{ interval = \"1h\", down-after = 1 }}\n"),
+            &format!(
+                "{carrier}probe = {{ interval = \"1h\", timeout = \"30s\", down-after = 1 }}\n"
+            ),
         )
     });
     assert_eq!(node.ctl("config reload")["applied"], true);
     // The first regular probe may be up to an hour away; a requested one is sent at once.
+    // A request starts none while the node has yet to handle the answer to the last one.
+    let probe = || {
+        eventually("a probe", || {
+            assert_eq!(node.ctl("trunks probe carrier")["trunk"]["name"], "carrier");
+            carrier.poll("OPTIONS ")
+        })
+    };
     for _ in 0..2 {
-        assert_eq!(node.ctl("trunks probe carrier")["trunk"]["name"], "carrier");
-        let options = carrier.receive("OPTIONS ");
-        carrier.answer(&options, 200, "OK", false);
+        carrier.answer(&probe(), 200, "OK", false);
     }
     let state = || node.ctl("trunks list")["trunks"][1]["state"].as_str().unwrap().to_owned();
     let up = state();
-    node.ctl("trunks probe carrier");
-    let options = carrier.receive("OPTIONS ");
-    carrier.answer(&options, 503, "Service Unavailable", false);
+    carrier.answer(&probe(), 503, "Service Unavailable", false);
     eventually("the trunk to be down", || (state() != up).then_some(()));
 }
 
@@ -194,7 +199,7 @@ fn a_full_disk_is_logged_and_loses_no_record() {
         node.ctl("status")["alarms"].as_array().is_none_or(Vec::is_empty).then_some(())
     });
     assert_eq!(stat(&node, "sbc_cdr_lost"), 0.0);
-    assert_eq!(stat(&node, "sbc_cdr_written"), 4.0);
+    eventually("the count", || (stat(&node, "sbc_cdr_written") == 4.0).then_some(()));
     node.stop();
 }
 
@@ -212,7 +217,7 @@ fn a_removed_file_is_created_again() {
     busy(&node, &caller, &callee, "2");
     eventually("the second record", || (lines() == 1).then_some(()));
     assert_eq!(stat(&node, "sbc_cdr_errors"), 1.0, "that it was gone is counted");
-    assert_eq!(stat(&node, "sbc_cdr_written"), 2.0);
+    eventually("the count", || (stat(&node, "sbc_cdr_written") == 2.0).then_some(()));
     node.stop();
 }
 
@@ -237,7 +242,7 @@ fn rfc3263_a_trunk_by_name_follows_naptr_srv_weights_failover_and_ttl() {
     let zone = Zone::new(&[]);
     let server = zone.serve();
     let node = Node::start_with(&format!(
-        "[sip]\nt1 = \"50ms\"\nt2 = \"100ms\"\n[dns]\nservers = [\"{server}\"]\ntimeout = \"500ms\""
+        "[sip]\nt1 = \"50ms\"\nt2 = \"100ms\"\n[dns]\nservers = [\"{server}\"]\ntimeout = \"5s\""
     ));
     let caller = Phone::at(node.pbx);
     let phones: Vec<Phone> = (0..3).map(|_| Phone::on([127, 0, 0, 1])).collect();

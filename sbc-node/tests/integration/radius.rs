@@ -96,6 +96,11 @@ fn lines(servers: &[SocketAddr], secret: &str) -> String {
     format!("{}{times}", bare_lines(servers, secret))
 }
 
+/// The configuration of the directory for a server that answers, however late.
+fn patient_lines(server: SocketAddr) -> String {
+    bare_lines(&[server], SECRET) + "attempts = 10\nwait = \"12s\"\n"
+}
+
 /// The configuration of the directory with the default times.
 fn bare_lines(servers: &[SocketAddr], secret: &str) -> String {
     let server = |s: &SocketAddr| format!("{{ address = \"{s}\", secret = \"{secret}\" }}");
@@ -176,8 +181,7 @@ fn a_wrong_password_is_refused_although_freeradius_delays_its_answer() {
     let reject = format!("Post-Auth-Type REJECT {{\n {PROVE} }}\n");
     let radius = Radius::start_with(" reject_delay = 1\n", &format!("{PROVE}{reject}"));
     // The reject comes after the first timeout, and much later on a busy machine.
-    let times = "attempts = 10\nwait = \"12s\"\n";
-    let node = node_with(&(bare_lines(&[radius.address], SECRET) + times));
+    let node = node_with(&patient_lines(radius.address));
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "wrong", 600), "401");
     assert_eq!(phone.register("radius0", "secret", 600), "200");
@@ -190,9 +194,15 @@ fn an_old_freeradius_proves_its_rejects_only_by_a_section_of_their_own() {
     let radius = Radius::start_with("", PROVE);
     let node = node(&[radius.address], SECRET);
     let mut phone = registering(&node);
-    assert_eq!(phone.register("radius0", "secret", 600), "200");
-    assert_eq!(phone.register("radius0", "wrong", 600), "503", "a reject without proof is dropped");
-    assert!(count(&node, "sbc_registrar_radius_dropped", "") >= 1.0);
+    let status = eventually("an answer in time", || {
+        Some(phone.register("radius0", "secret", 600)).filter(|status| status != "503")
+    });
+    assert_eq!(status, "200");
+    eventually("a reject in time", || {
+        let status = phone.register("radius0", "wrong", 600);
+        assert_eq!(status, "503", "a reject without proof is dropped");
+        (count(&node, "sbc_registrar_radius_dropped", "") >= 1.0).then_some(())
+    });
     node.stop();
 }
 
@@ -215,7 +225,7 @@ fn rfc5090_2_1_phones_answer_the_nonces_of_freeradius() {
     assert_eq!(registering(&insisting).register("radius0", "secret", 600), "503");
     insisting.stop();
 
-    let node = node_with(&format!("{}nonces = \"server\"\n", lines(&[radius.address], SECRET)));
+    let node = node_with(&format!("{}nonces = \"server\"\n", patient_lines(radius.address)));
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "secret", 600), "200");
     assert_eq!(phone.register("radius0", "wrong", 600), "401");

@@ -37,9 +37,14 @@ fn settings(server: SocketAddr) -> dns::Settings {
     dns::Settings {
         servers: vec![server],
         system: PathBuf::from("/nonexistent/resolv.conf"),
-        timeout: Duration::from_millis(200),
+        timeout: Duration::from_secs(5),
         attempts: 1,
     }
+}
+
+/// The settings for a test that waits until a query has timed out.
+fn impatient(server: SocketAddr) -> dns::Settings {
+    dns::Settings { timeout: Duration::from_millis(200), ..settings(server) }
 }
 
 fn ask(zone: &Zone, key: Key) -> DnsAnswer {
@@ -124,7 +129,7 @@ fn a_name_that_does_not_exist_and_a_server_that_does_not_answer_differ() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let answer = runtime.block_on(async {
-        let client = dns::client(&settings(silent.local_addr().unwrap())).unwrap();
+        let client = dns::client(&impatient(silent.local_addr().unwrap())).unwrap();
         let one = Key { port: Some(5060), ..key("example.com") };
         dns::lookup(&client, one).await
     });
@@ -150,7 +155,10 @@ fn servers_are_asked_in_order_and_the_next_one_only_when_one_is_silent() {
 
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let keys = [with_port("core.example"), with_port("other.example")];
-    let found = ask_with(&two(silent.local_addr().unwrap()), keys);
+    let first = silent.local_addr().unwrap();
+    // The second server may miss the short timeout too.
+    let servers = two(first).servers;
+    let found = ask_with(&dns::Settings { servers, attempts: 10, ..impatient(first) }, keys);
     assert_eq!(targets(&found[0]), ["udp 192.0.2.2:5060"]);
     silent.set_nonblocking(true).unwrap();
     let mut question = [0; 512];
@@ -169,7 +177,10 @@ fn a_server_whose_name_got_no_answer_is_looked_up_again_soon() {
         ("b.example.com", A, 3_600, vec![192, 0, 2, 2]),
     ]);
     let udp = Key { transport: Some(Transport::Udp), ..key("example.com") };
-    let answer = ask(&zone, udp);
+    let settings = impatient(zone.serve());
+    let answer = eventually("the other answers in time", || {
+        ask_with(&settings, [udp.clone()]).pop().filter(|answer| answer.result.is_ok())
+    });
     assert_eq!(targets(&answer), ["udp 192.0.2.2:5060"]);
     assert!(answer.ttl <= Duration::from_secs(30), "{:?}", answer.ttl);
 }

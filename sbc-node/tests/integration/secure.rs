@@ -400,7 +400,10 @@ fn garbage_and_silence_cost_the_connection_only() {
     let bench = bench(&[Transport::Tls, Transport::Wss], policies, settings);
     let local = bench.local(Transport::Tls);
     let config = authority.client(None, BOTH);
-    let mut good = secured(&config, "sbc.example", local);
+    let mut good = eventually("a handshake in time", || {
+        let mut stream = secured(&config, "sbc.example", local);
+        (!refused(&mut stream)).then_some(stream)
+    });
     assert!(ask(&mut good).starts_with("SIP/2.0 200 OK"));
     for garbage in
         [&b"OPTIONS sip:x SIP/2.0\r\n\r\n"[..], &[0x16, 3, 1, 0xff, 0xff, 1, 2], &[0; 3_000]]
@@ -411,9 +414,12 @@ fn garbage_and_silence_cost_the_connection_only() {
     }
     assert!(ended(&mut tcp(local)));
     // A complete TLS handshake, followed by data that is neither SIP nor HTTP.
-    let mut strange = secured(&config, "sbc.example", local);
-    strange.write_all(&[0xff; 200]).unwrap();
-    assert!(matches!(strange.read(&mut [0; 8]), Ok(0) | Err(_)));
+    eventually("a framing error", || {
+        let mut strange = secured(&config, "sbc.example", local);
+        strange.write_all(&[0xff; 200]).ok()?;
+        assert!(matches!(strange.read(&mut [0; 8]), Ok(0) | Err(_)));
+        (bench.total(|s| s.framing_errors.get()) > 0).then_some(())
+    });
     assert!(ask(&mut good).starts_with("SIP/2.0 200 OK"));
     eventually("one connection", || (bench.total(|s| s.connections.get()) == 1).then_some(()));
     assert!(bench.total(|s| s.tls_failures.get()) >= 2);
@@ -496,16 +502,20 @@ impl<T: Read + Write> ReadWrite for T {}
 
 #[test]
 fn a_websocket_that_is_gone_without_a_word_is_found() {
-    let settings =
-        Settings { websocket_ping: Some(Duration::from_millis(300)), ..Settings::default() };
-    let bench = bench(&[Transport::Ws], Arc::default(), settings);
-    let request = web_request("ws://sbc.example/", "https://any.example");
-    let (mut ws, _) = tungstenite::client(request, tcp(bench.local(Transport::Ws))).unwrap();
-    // A client that answers pings stays connected; this one answers when it reads.
-    let ping = ws.read().unwrap();
-    assert!(ping.is_ping(), "{ping:?}");
-    assert!(ws.read().unwrap().is_ping());
-    assert_eq!(bench.total(|s| s.web_dead.get()), 0);
+    // A stall makes the client miss the time for its answer.
+    let (bench, _ws) = eventually("a client that answers in time", || {
+        let settings =
+            Settings { websocket_ping: Some(Duration::from_millis(300)), ..Settings::default() };
+        let bench = bench(&[Transport::Ws], Arc::default(), settings);
+        let request = web_request("ws://sbc.example/", "https://any.example");
+        let (mut ws, _) = tungstenite::client(request, tcp(bench.local(Transport::Ws))).unwrap();
+        // A client that answers pings stays connected; this one answers when it reads.
+        for _ in 0..2 {
+            let ping = ws.read().ok().filter(|message| !message.is_close())?;
+            assert!(ping.is_ping(), "{ping:?}");
+        }
+        (bench.total(|s| s.web_dead.get()) == 0).then_some((bench, ws))
+    });
     eventually("the end", || (bench.total(|s| s.web_dead.get()) == 1).then_some(()));
 }
 

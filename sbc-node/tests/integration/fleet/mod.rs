@@ -49,7 +49,7 @@ struct Site {
     dir: TempDir,
     pbx: Phone,
     carrier: Responder,
-    /// The trunks and the route that all documents have.
+    /// The overload limits, the trunks and the route that all documents have.
     routing: String,
 }
 
@@ -80,9 +80,10 @@ impl Site {
             }
         });
         let routing = format!(
-            "[[trunk]]\nname = \"pbx\"\ninterface = \"outside\"\npeers = \"{}\"\n\
+            "{}[[trunk]]\nname = \"pbx\"\ninterface = \"outside\"\npeers = \"{}\"\n\
              [[trunk]]\nname = \"carrier\"\ninterface = \"outside\"\npeers = \"{address}\"\n\
              [[route]]\nsource = \"pbx\"\ntarget = \"carrier\"\n",
+            node::PATIENT,
             pbx.address
         );
         Site { dir: tempfile::tempdir().unwrap(), pbx, carrier, routing }

@@ -158,7 +158,7 @@ source = "carrier"
 target = "pbx"
 "#
         );
-        node::write_config(dir.path(), &text);
+        node::write_config(dir.path(), &format!("{}{text}", node::PATIENT));
         let node = node::Node::spawn(dir.path());
         Node { node, _dir: dir, inside, pbx, carrier, outside, metrics }
     }

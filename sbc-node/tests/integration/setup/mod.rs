@@ -309,7 +309,10 @@ fn node_from(answers: &dyn Fn(&Node) -> Vec<String>) -> (Node, String) {
         .replace("/var/lib/sbc/", &at)
         .replace("begin = 3", "begin = 1");
     node.edit(|_| {
-        format!("{text}\n[admin]\nsocket = \"{at}sbc.sock\"\n[media]\nallow-local = true\n")
+        format!(
+            "{text}{}[admin]\nsocket = \"{at}sbc.sock\"\n[media]\nallow-local = true\n",
+            node::PATIENT
+        )
     });
     (node.restarted(), out)
 }
@@ -337,7 +340,10 @@ fn calls_of_the_pbx_reach_the_other_side_of_each_template() {
         assert_eq!(calls["total"], 1, "{name}: {calls}");
         node.ctl("config versions");
         node.ctl("calls search 4567");
-        let added = node.ctl("accounts add ada --role administer --random");
+        // A new cluster takes accounts once its node has announced its format.
+        let added = eventually("the account", || {
+            node.try_ctl("accounts add ada --role administer --random")
+        });
         assert_eq!(added["password"].as_str().map(str::len), Some(24), "{added}");
         let id = calls["calls"][0]["id"].as_str().unwrap();
         let shown = node.ctl(&format!("calls show {id}"));

@@ -207,11 +207,14 @@ fn it_grows_into_a_pair_that_outlives_its_first_node() {
     });
 
     first.terminate();
-    assert!(shows(&second, "max-calls = 11"));
+    eventually("the version", || shows(&second, "max-calls = 11").then_some(()));
     for (words, entry) in
         [("users list", "4711"), ("accounts list", "ada"), ("numbers list", "+4930555123")]
     {
-        assert!(succeeds(&second, words).contains(entry), "{words}");
+        eventually(words, || {
+            let (code, said) = ctl(&second, words);
+            (code == 0 && said.contains(entry)).then_some(())
+        });
     }
     eventually("a change without the first node", || {
         (ctl(&second, "numbers set +4930555124 --to pbx").0 == 0).then_some(())
