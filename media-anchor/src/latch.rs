@@ -58,6 +58,16 @@ pub(crate) struct SideLatch {
     has_moved: bool,
     /// The source of early media. If a third party has replaced it during a pause, it gets its place back.
     early: Option<SocketAddr>,
+    direction: Direction,
+}
+
+/// Whether SDP lets the endpoint send media.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Direction {
+    #[default]
+    Sends,
+    /// Only keepalives show its address. With `may_have_moved`, none has come since the last offer/answer.
+    Silent { may_have_moved: bool },
 }
 
 /// The method of finding the endpoint of a side.
@@ -186,6 +196,14 @@ impl SideLatch {
         };
     }
 
+    /// Sets whether the endpoint sends media, after each offer/answer. If it does not, the next keepalive
+    /// may show a new NAT binding. Learning from media does not start again then, because a third party
+    /// would have no rival.
+    pub(crate) fn set_sending(&mut self, sends: bool) {
+        self.direction =
+            if sends { Direction::Sends } else { Direction::Silent { may_have_moved: true } };
+    }
+
     /// The call is answered, so the source of early media may give way to another one. If SDP or SIP has
     /// named its host, only the signalled address or that host may follow it: the callee may just be muted.
     pub(crate) fn answered(&mut self, proved: ProvedHosts) {
@@ -275,9 +293,7 @@ impl SideLatch {
                     };
                 }
                 let rival = probation.incumbent.filter(|_| !from_signalled);
-                let is_excluded = rival.is_some_and(|known| known.excludes(src))
-                    || (!from_signalled
-                        && probation.only_host.is_some_and(|host| host != src.ip()));
+                let is_excluded = !from_signalled && probation.excludes(src, self.direction);
                 if is_excluded || !usable(src) || !may_be(mode, self.signalled, src) {
                     return Judgement::Stranger;
                 }
@@ -302,11 +318,19 @@ impl SideLatch {
     /// Takes a keepalive from the IP address of the SIP peer: STUN, RTCP or any other datagram that is not media
     /// (RFC 6263 §4). An endpoint that only receives opens its NAT with these. Returns whether it was learnt.
     pub(crate) fn keepalive(&mut self, now: Instant, src: SocketAddr) -> bool {
-        let may_learn = !self.trusts_sdp() && !self.is_signalled_host(src);
+        if self.trusts_sdp() || self.is_signalled_host(src) || matches!(self.state, State::Closed) {
+            return false;
+        }
+        if let Direction::Silent { may_have_moved: true } = self.direction {
+            self.direction = Direction::Silent { may_have_moved: false };
+            if self.learnt() != Some(src) {
+                self.state = State::Learning(Box::default());
+            }
+        }
         let State::Learning(probation) = &mut self.state else { return false };
         let former = probation.keepalive;
         let is_taken = former.is_some_and(|(addr, at)| addr != src && now < at + KEEPALIVE_LOST);
-        if !may_learn || is_taken || probation.sender().is_some() {
+        if is_taken || probation.sender().is_some() {
             return false;
         }
         probation.keepalive = Some((src, now));
@@ -324,10 +348,7 @@ impl SideLatch {
     pub(crate) fn may_move_to(&self, src: SocketAddr, usable: impl Fn(SocketAddr) -> bool) -> bool {
         let is_other = match &self.state {
             State::Closed => false,
-            State::Learning(probation) => {
-                probation.incumbent.is_some_and(|it| it.excludes(src))
-                    || probation.only_host.is_some_and(|host| host != src.ip())
-            }
+            State::Learning(probation) => probation.excludes(src, self.direction),
             State::Latched { addr } => *addr != src,
         };
         is_other && may_be(self.mode.unwrap_or(Mode::Off), self.signalled, src) && usable(src)
@@ -471,6 +492,16 @@ impl Probation {
     /// Whether a source has sent.
     fn has_begun(&self) -> bool {
         self.is_repeated || !self.candidates.is_empty()
+    }
+
+    /// Whether media from `src` is not learnt, because the endpoint is known to be on another host.
+    fn excludes(&self, src: SocketAddr, direction: Direction) -> bool {
+        let is_other = |host: IpAddr| host != src.ip();
+        // An endpoint that sends no media stays on probation for the whole call.
+        let is_silent = direction != Direction::Sends;
+        self.incumbent.is_some_and(|known| known.excludes(src))
+            || self.only_host.is_some_and(is_other)
+            || (is_silent && self.keepalive.is_some_and(|(addr, _)| is_other(addr.ip())))
     }
 
     /// Makes a consistent source the incumbent.

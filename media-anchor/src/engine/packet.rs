@@ -221,6 +221,8 @@ impl Engine {
             && self.addresses.usable(src)
             && side.latch.keepalive(now, src)
         {
+            // The NAT binding of RTCP is probably new as well.
+            side.rtcp_learnt = None;
             self.latched(now, at, src);
         }
     }

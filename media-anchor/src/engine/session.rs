@@ -392,6 +392,7 @@ impl SideState {
         let mode = if linked { Mode::Exact } else { remote.latch.into() };
         self.linked = linked;
         self.latch.signal(remote.rtp, mode, relearn);
+        self.latch.set_sending(remote.sends);
         if relearn || self.latch.learnt() != before {
             self.rtcp_learnt = None;
         }

@@ -1,7 +1,7 @@
 //! Tests of endpoints whose source changes or sends no media, and of the third parties that imitate them.
 
 use media_crypto::Suite;
-use media_types::Latch;
+use media_types::{Latch, Remote};
 use proptest::prelude::*;
 
 use super::secure_tests::{Phone, keys, nat, rtp, sdes};
@@ -60,6 +60,46 @@ fn only_a_proved_host_latches_a_stream_by_keepalives() {
     bench.command(Command::ProveHosts { id: bench.id(), side: Side::A, hosts: [None; 2] });
     assert!(!bench.is_relayed(nat(), &STUN));
     assert_eq!(bench.destination(), None);
+}
+
+#[test]
+fn a_device_that_only_receives_is_followed_after_its_offer_and_nobody_else_is() {
+    let port = |port| SocketAddr::new(nat().ip(), port);
+    let talk = |bench: &mut Bench, src| {
+        for sequence in 0..30 {
+            bench.now += Duration::from_millis(20);
+            bench.is_relayed(src, &rtp(sequence));
+        }
+    };
+    for (latch, has_sent) in [(Latch::Force, false), (Latch::Auto, false), (Latch::Force, true)] {
+        let mut bench = Bench::with_latch(latch);
+        let id = bench.id();
+        bench.command(Command::ProveHosts { id, side: Side::A, hosts: [Some(nat().ip()), None] });
+        let remote = Remote { sends: false, ..super::tests::remote(endpoint(Side::A), latch) };
+        let offer = || Command::Remote {
+            id,
+            stream: 0,
+            side: Side::A,
+            remote,
+            linked: false,
+            relearn: false,
+        };
+        if has_sent {
+            talk(&mut bench, port(1_000));
+        }
+        bench.command(offer());
+        bench.is_relayed(port(1_000), &STUN);
+        for (old, new) in [(port(1_000), port(2_000)), (port(2_000), port(3_000))] {
+            bench.is_relayed(new, &STUN);
+            assert_eq!(bench.destination(), Some(old), "no offer has come");
+            bench.command(offer());
+            bench.is_relayed(stranger(), &STUN);
+            talk(&mut bench, stranger());
+            assert_eq!(bench.destination(), Some(old), "{latch:?} {has_sent}");
+            bench.is_relayed(new, &STUN);
+            assert_eq!(bench.destination(), Some(new), "{latch:?} {has_sent}");
+        }
+    }
 }
 
 #[test]

@@ -152,11 +152,11 @@ impl Media {
         if is_owned && remote.latch == Latch::Force {
             remote.latch = Latch::ForceOwnHost;
         }
-        // A side that does not send cannot be latched.
-        let again = again && remote.sends;
         if known == Some(&remote) && !again {
             return Ok(());
         }
+        // A side that does not send keeps its latch. The report only lets its next keepalive move it.
+        let again = again && remote.sends;
         let relearn = again || known.is_none_or(|k| k.rtp != remote.rtp || k.rtcp != remote.rtcp);
         cx.anchor.remote(self.id, index, side, &self.gated(side, remote), relearn)?;
         if let Some(state) = self.streams.get_mut(index) {

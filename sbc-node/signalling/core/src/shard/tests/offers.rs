@@ -305,6 +305,27 @@ fn a_reinvite_latches_the_peers_endpoint_again() {
     hang_up(&mut w, &call);
 }
 
+/// The relay lets the next keepalive of such a device show its new port, but learns from no media.
+#[test]
+fn a_repeated_offer_of_a_device_that_only_receives_is_reported_to_the_relay() {
+    let mut w = World::new();
+    let call = set_up(&mut w, "", "");
+    let with = |body: &str, direction| sdp(&(body.replace("a=sendrecv\n", "") + direction));
+    let offer = with(SDP_A, "a=recvonly\n");
+    w.a_sends(&call.ok, "INVITE", 102, &offer);
+    let re = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &re, 200, "", &with(SDP_B, "a=sendonly\n"));
+    w.expect(Who::A, "200");
+    w.a_sends(&call.ok, "ACK", 102, "");
+    w.expect(Who::B, "ACK");
+    w.anchor.log.clear();
+    w.a_sends(&call.ok, "INVITE", 103, &offer);
+    w.expect(Who::A, "200");
+    w.a_sends(&call.ok, "ACK", 103, "");
+    assert_eq!(w.anchor.log, ["A0 10.0.0.77:40000 sends=false receives=true"]);
+    hang_up(&mut w, &call);
+}
+
 /// Phones of one user ring together on IPv4 and IPv6. The one that answers has media at the ports
 /// that it was offered.
 #[test]
