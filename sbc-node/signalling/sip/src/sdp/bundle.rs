@@ -15,7 +15,7 @@ const MID_EXTENSION: &str = "urn:ietf:params:rtp-hdrext:sdes:mid";
 pub type Group = SmallVec<[usize; 4]>;
 
 /// The ID and the URI in an `a=extmap` line (RFC 8285 §8).
-fn extension<'l>(line: &'l Line<'_>) -> Option<(u8, &'l str)> {
+pub(super) fn extension<'l>(line: &'l Line<'_>) -> Option<(u8, &'l str)> {
     let (_, value) = line.attribute().filter(|_| line.is_attribute("extmap"))?;
     let mut words = value.split_ascii_whitespace();
     let id = words.next()?.split('/').next()?.parse().ok().filter(|id| *id != 0)?;
@@ -90,7 +90,15 @@ impl<'a> Sdp<'a> {
     pub fn bundle_of(&self, index: usize) -> Option<usize> {
         let mid = self.media.get(index)?.mid()?;
         let first = self.groups().find(|mids| mids.clone().any(|other| other == mid))?.next()?;
-        self.media.iter().position(|m| m.port() != 0 && m.mid() == Some(first))
+        self.media.iter().position(|m| m.has_transport() && m.mid() == Some(first))
+    }
+
+    /// The tagged stream of the first BUNDLE group, if it has DTLS-SRTP. It may be a placeholder.
+    pub fn tagged_stream(&self) -> Option<usize> {
+        let first = self.groups().next()?.next()?;
+        let is_tagged =
+            |m: &Media<'_>| m.has_transport() && m.mid() == Some(first) && m.has_dtls_keys(self);
+        self.media.iter().position(is_tagged)
     }
 
     /// The active DTLS-SRTP streams of the first BUNDLE group that has any.
@@ -151,7 +159,7 @@ impl<'a> Sdp<'a> {
     }
 
     /// The ID of the header extension for the MID in a stream.
-    pub(super) fn mid_extension(&self, media: &Media<'_>) -> Option<u8> {
+    pub fn mid_extension(&self, media: &Media<'_>) -> Option<u8> {
         let line = media.lines.iter().chain(&self.session).find(|line| is_mid_extension(line))?;
         Some(extension(line)?.0)
     }
@@ -173,7 +181,7 @@ impl<'a> Sdp<'a> {
         let media = &self.media;
         let on = |mid: &str| {
             let named = media.iter().find(|m| m.mid() == Some(mid));
-            named.is_some_and(|m| m.port() != 0 || m.is_bundle_only())
+            named.is_some_and(|m| m.has_transport() || m.is_bundle_only())
         };
         let pruned = |line: Line<'_>| {
             let value = line.value().get("group:".len()..).unwrap_or("");

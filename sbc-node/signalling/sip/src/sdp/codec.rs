@@ -362,15 +362,32 @@ impl Media<'_> {
         }
     }
 
-    /// Gives a format and its attributes another payload type. Its place in the list stays.
-    pub fn renumber(&mut self, from: u8, to: u8) {
-        let from = from.to_string();
-        for format in self.formats.iter_mut().filter(|format| **format == from) {
-            *format = Cow::Owned(to.to_string());
+    /// Changes payload types from the first of each pair to the second, all at once, also where an attribute
+    /// refers to them. The order of the formats stays. No two formats may get the same number.
+    pub fn renumber(&mut self, pairs: &[(u8, u8)]) {
+        let new_number = |old: u8| pairs.iter().find(|(from, _)| *from == old).map(|(_, to)| *to);
+        for format in &mut self.formats {
+            if let Some(number) = format.parse().ok().and_then(new_number) {
+                *format = Cow::Owned(number.to_string());
+            }
         }
-        for line in self.lines.iter_mut().filter(|line| format_of(line) == Some(&*from)) {
-            let text = line.value().replacen(&format!(":{from}"), &format!(":{to}"), 1);
-            *line = Line::new(b'a', text);
+        let parameter = |text: &str| match associated_in(text).and_then(new_number) {
+            Some(original) => format!("apt={original}"),
+            None => text.to_owned(),
+        };
+        for line in &mut self.lines {
+            if format_of(line).is_none() && !line.is_attribute("imageattr") {
+                continue;
+            }
+            let Some((name, value)) = line.attribute() else { continue };
+            let old = first_word(value);
+            let number = old.parse().ok().and_then(new_number);
+            let number = number.map_or_else(|| old.to_owned(), |number| number.to_string());
+            let rest = value.get(old.len()..).unwrap_or("");
+            let parameters = rest.trim_start();
+            let blanks = rest.strip_suffix(parameters).unwrap_or("");
+            let parameters: Vec<String> = parameters.split(';').map(parameter).collect();
+            *line = Line::new(b'a', format!("{name}:{number}{blanks}{}", parameters.join(";")));
         }
     }
 
@@ -440,20 +457,34 @@ impl Media<'_> {
         if self.codec(payload).is_called("red") {
             return parameters.split('/').filter_map(|pt| pt.trim().parse::<u8>().ok()).collect();
         }
-        parameters
-            .split(';')
-            .filter_map(|parameter| parameter.split_once('='))
-            .filter(|(name, _)| name.trim().eq_ignore_ascii_case("apt"))
-            .filter_map(|(_, pt)| pt.trim().parse::<u8>().ok())
-            .collect()
+        self.associated(payload)
     }
+
+    /// The payload types that the `apt` parameters of a format name.
+    pub(super) fn associated(&self, payload: u8) -> SmallVec<[u8; 2]> {
+        let parameters = self.format_attribute("fmtp", payload).unwrap_or("");
+        parameters.split(';').filter_map(associated_in).collect()
+    }
+}
+
+/// The payload type in a parameter of `a=fmtp`, if that parameter is `apt` (RFC 4588 §8.1).
+fn associated_in(parameter: &str) -> Option<u8> {
+    let (name, payload) = parameter.split_once('=')?;
+    if !name.trim().eq_ignore_ascii_case("apt") {
+        return None;
+    }
+    payload.trim().parse().ok()
+}
+
+fn first_word(value: &str) -> &str {
+    value.split([' ', '\t']).next().unwrap_or("")
 }
 
 /// The format that an attribute line belongs to.
 fn format_of<'l>(line: &'l Line<'_>) -> Option<&'l str> {
     let (name, value) = line.attribute()?;
     let of_format = ["rtpmap", "fmtp", "rtcp-fb"].iter().any(|n| name.eq_ignore_ascii_case(n));
-    of_format.then(|| value.split([' ', '\t']).next().unwrap_or(""))
+    of_format.then(|| first_word(value))
 }
 
 impl Sdp<'_> {
@@ -481,7 +512,7 @@ mod tests {
         let media = &mut sdp.media_mut()[0];
         let opus = media.format(&media.codecs()[0]);
         assert!(!media.is_narrowband());
-        media.renumber(96, 97);
+        media.renumber(&[(96, 97)]);
         media.add_as(98, &opus);
         let wanted = "97 8 98\r\na=rtpmap:97 opus/48000/2\r\na=fmtp:97 x=96\r\n\
             a=rtpmap:98 opus/48000/2\r\na=fmtp:98 x=96\r\n";

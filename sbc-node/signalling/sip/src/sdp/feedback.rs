@@ -4,8 +4,10 @@
 
 use media_types::{Feedback, StreamKind};
 
+use super::bundle::extension;
 use super::line::Line;
 use super::media::Media;
+use super::session::Sdp;
 
 /// The kind of feedback in a line; `None` for other lines.
 fn announced(line: &Line<'_>) -> Option<Feedback> {
@@ -15,6 +17,25 @@ fn announced(line: &Line<'_>) -> Option<Feedback> {
     let pli = words().eq(["nack", "pli"]);
     let fir = words().eq(["ccm", "fir"]);
     Some(Feedback { nack, pli, fir, other: !(nack || pli || fir) })
+}
+
+/// Whether a line announces transport-wide congestion control: its feedback, or a version of the header
+/// extension that numbers the packets for it.
+fn is_transport_wide(line: &Line<'_>) -> bool {
+    if let Some((_, uri)) = extension(line) {
+        return uri.contains("transport-wide-cc");
+    }
+    let kind = line.attribute().and_then(|(_, value)| value.split_ascii_whitespace().nth(1));
+    line.is_attribute("rtcp-fb") && kind.is_some_and(|it| it.eq_ignore_ascii_case("transport-cc"))
+}
+
+impl Sdp<'_> {
+    /// Removes transport-wide congestion control from stream `index`, and from the session level.
+    pub fn remove_transport_feedback(&mut self, index: usize) {
+        let Some(media) = self.media.get_mut(index) else { return };
+        media.lines.retain(|line| !is_transport_wide(line));
+        self.session.retain(|line| !is_transport_wide(line));
+    }
 }
 
 impl Media<'_> {

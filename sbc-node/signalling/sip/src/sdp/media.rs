@@ -132,6 +132,8 @@ pub struct Media<'a> {
     pub(super) port: u16,
     /// The line has port 0, and `port` is that of its BUNDLE group.
     pub(super) has_group_port: bool,
+    /// The port in the line of a declined stream (`placeholder.rs`); otherwise 0.
+    pub(super) placeholder_port: u16,
     /// `/count` after the port.
     pub(super) count: Option<u16>,
     pub(super) proto: Cow<'a, str>,
@@ -163,6 +165,7 @@ impl<'a> Media<'a> {
             kind: Cow::Borrowed(kind),
             port: digits(port)?,
             has_group_port: false,
+            placeholder_port: 0,
             count,
             proto: Cow::Borrowed(proto),
             formats,
@@ -175,6 +178,7 @@ impl<'a> Media<'a> {
             kind: Cow::Owned(self.kind.into_owned()),
             port: self.port,
             has_group_port: self.has_group_port,
+            placeholder_port: self.placeholder_port,
             count: self.count,
             proto: Cow::Owned(self.proto.into_owned()),
             formats: self.formats.into_iter().map(|f| Cow::Owned(f.into_owned())).collect(),
@@ -210,6 +214,7 @@ impl<'a> Media<'a> {
     pub fn set_port(&mut self, port: u16) {
         self.port = port;
         self.has_group_port = false;
+        self.placeholder_port = 0;
         self.count = None;
     }
 

@@ -20,6 +20,7 @@ mod line;
 mod media;
 mod msrp;
 mod parse;
+mod placeholder;
 mod precondition;
 mod rewrite;
 mod security;

@@ -142,6 +142,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     }
     sdp.check()?;
     sdp.share_group_port();
+    sdp.read_placeholders();
     Ok(sdp)
 }
 

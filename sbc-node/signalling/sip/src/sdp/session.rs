@@ -224,7 +224,8 @@ impl<'a> Sdp<'a> {
             out.extend_from_slice(b"m=");
             out.extend_from_slice(media.kind.as_bytes());
             out.push(b' ');
-            let port = if media.has_group_port { 0 } else { media.port };
+            let port =
+                if media.has_group_port { 0 } else { media.port.max(media.placeholder_port) };
             out.extend_from_slice(itoa::Buffer::new().format(port).as_bytes());
             if let Some(count) = media.count {
                 out.push(b'/');

@@ -1,15 +1,9 @@
 //! The formats of a video stream, whose numbers may differ between the legs of a call.
 
-use std::borrow::Cow;
-
 use smallvec::SmallVec;
 
 use super::codec::Codec;
-use super::line::Line;
 use super::media::Media;
-
-/// The parameter of a retransmission format that names its codec (RFC 4588 §8.1).
-const ASSOCIATED: &str = "apt=";
 
 impl Media<'_> {
     /// Each payload type with all that SDP says about its packets. Equal texts mean equal formats.
@@ -20,12 +14,9 @@ impl Media<'_> {
             format!("{} {}", format.encoding.to_ascii_lowercase(), format.parameters)
         };
         let with_associated = |codec: &Codec<'_>| {
-            let parameters = self.format_attribute("fmtp", codec.payload).unwrap_or("").split(';');
-            let associated =
-                parameters.filter_map(|it| it.trim().strip_prefix(ASSOCIATED)?.parse().ok());
-            let original = associated
-                .filter_map(|payload: u8| codecs.iter().find(|c| c.payload == payload))
-                .next();
+            let associated = self.associated(codec.payload);
+            let original =
+                associated.iter().find_map(|payload| codecs.iter().find(|c| c.payload == *payload));
             let text =
                 original.map_or_else(|| describe(codec), |it| format!("rtx of {}", describe(it)));
             (codec.payload, text)
@@ -42,9 +33,8 @@ impl Media<'_> {
         differing.filter_map(number).collect()
     }
 
-    /// Changes several payload types at once, also where an attribute refers to them. No two formats
-    /// may get the same number.
-    pub fn renumber_all(&mut self, pairs: &[(u8, u8)]) {
+    /// Like [`Media::renumber`], for video whose packets the relay has to renumber.
+    pub fn renumber_video(&mut self, pairs: &[(u8, u8)]) {
         if pairs.is_empty() {
             return;
         }
@@ -54,29 +44,7 @@ impl Media<'_> {
         for payload in nested.map(|codec| codec.payload).collect::<Vec<u8>>() {
             self.remove_format(payload);
         }
-        let renumbered = |text: &str| {
-            let (_, to) = pairs.iter().find(|(from, _)| text.trim().parse() == Ok(*from))?;
-            Some(to.to_string())
-        };
-        for format in &mut self.formats {
-            if let Some(number) = renumbered(format) {
-                *format = Cow::Owned(number);
-            }
-        }
-        for line in &mut self.lines {
-            let is_of_format =
-                ["rtpmap", "fmtp", "rtcp-fb", "imageattr"].iter().any(|it| line.is_attribute(it));
-            let Some((name, value)) = line.attribute().filter(|_| is_of_format) else { continue };
-            let (number, rest) = value.split_once([' ', '\t']).unwrap_or((value, ""));
-            let number = renumbered(number).unwrap_or_else(|| number.to_owned());
-            let parameter =
-                |text: &str| match text.trim().strip_prefix(ASSOCIATED).and_then(renumbered) {
-                    Some(original) => format!("{ASSOCIATED}{original}"),
-                    None => text.to_owned(),
-                };
-            let rest = rest.split(';').map(parameter).collect::<Vec<_>>().join(";");
-            *line = Line::new(b'a', format!("{name}:{number} {rest}"));
-        }
+        self.renumber(pairs);
     }
 }
 
@@ -92,7 +60,7 @@ mod tests {
             a=rtpmap:99 red/90000\r\n";
         let before = Sdp::parse(text.as_bytes()).unwrap();
         let mut after = before.clone();
-        after.media_mut()[0].renumber_all(&[(96, 98), (98, 96)]);
+        after.media_mut()[0].renumber_video(&[(96, 98), (98, 96)]);
         let wanted = "98 97 96\r\na=rtpmap:98 VP8/90000\r\na=rtcp-fb:98 nack\r\n\
             a=rtpmap:97 rtx/90000\r\na=fmtp:97 apt=98;rtx-time=200\r\na=rtpmap:96 H264/90000\r\n";
         assert!(after.to_string().ends_with(wanted), "{after}");

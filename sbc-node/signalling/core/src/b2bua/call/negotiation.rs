@@ -290,12 +290,37 @@ impl Negotiation {
     /// Writes an SDP whose `o=` line has our [`Negotiation::version`]. The version rises by one if
     /// the SDP differs from the last one that the peer got (RFC 3264 §8).
     pub(crate) fn draft(&self, sdp: &mut Sdp<'_>, address: IpAddr) -> Bytes {
+        self.keep_tagged_stream(sdp);
         let text = sdp.to_bytes();
         if self.sent.as_ref().is_none_or(|sent| *sent == text) {
             return text;
         }
         sdp.set_origin("-", self.session, self.version + 1, address);
         sdp.to_bytes()
+    }
+
+    /// Gives our next SDP a placeholder if it declines the stream that the peer has tagged in its BUNDLE
+    /// group, and removes a placeholder that is no longer needed.
+    fn keep_tagged_stream(&self, sdp: &mut Sdp<'_>) -> Option<()> {
+        sdp.remove_placeholders();
+        if sdp.media().iter().all(|media| media.port() != 0) || sdp.group().is_empty() {
+            return None;
+        }
+        let theirs = Sdp::parse(self.remote()?).ok()?;
+        let tagged = theirs.tagged_stream()?;
+        // Only a new offer of the peer brings back a stream that has had port 0.
+        let is_answer = matches!(self.open_offer(), Some(OpenOffer::Theirs(_)));
+        if !is_answer && !Sdp::parse(self.local()?).ok()?.media().get(tagged)?.has_transport() {
+            return None;
+        }
+        sdp.add_placeholder(tagged, &theirs)
+    }
+
+    /// A copy that has received `offer`, to draft an answer before this negotiation changes.
+    pub(crate) fn answering(&self, offer: &[u8]) -> Negotiation {
+        let mut copy = self.clone();
+        copy.open(OpenOffer::Theirs(Bytes::copy_from_slice(offer)));
+        copy
     }
 
     /// Whether the SBC has written the `o=` line of an SDP, as it does where it anchors the media.
@@ -324,6 +349,7 @@ impl Negotiation {
     pub(crate) fn redraft(&self, sdp: &mut Sdp<'_>) -> Bytes {
         if self.is_own(sdp) {
             self.cover_codecs(sdp, self.local());
+            self.keep_tagged_stream(sdp);
         }
         let text = sdp.to_bytes();
         let origin = sdp.origin().filter(|_| self.is_own(sdp));
@@ -423,7 +449,7 @@ impl Negotiation {
     pub(crate) fn answer_aside(&mut self, offer: &[u8]) -> Option<Bytes> {
         let mut ours = Sdp::parse(&self.agreed()?.ours).ok()?;
         fit_answer(&mut ours, &Sdp::parse(offer).ok()?);
-        let answer = self.redraft(&mut ours);
+        let answer = self.answering(offer).redraft(&mut ours);
         self.note_sent(&answer);
         Some(answer)
     }

@@ -147,6 +147,7 @@ impl Media {
         let is_outdated = legs.leg.sdp.revised().is_some() && !legs.leg.sdp.is_sent();
         // Changes of codecs and directions are only proposed.
         let mut revision = None;
+        let mut ended = Vec::new();
         let ours = to_near.media_mut().iter_mut().zip(to_far.media_mut());
         for (index, (to_near, to_far)) in ours.enumerate() {
             let (Some(answered), Some(other)) = (near.stream(index), far.stream(index)) else {
@@ -159,7 +160,7 @@ impl Media {
             }
             if answered.1.port() == 0 {
                 to_far.reject();
-                self.drop_stream(cx, index);
+                ended.push(index);
                 revision.get_or_insert(Revision::Own);
                 continue;
             }
@@ -173,7 +174,7 @@ impl Media {
                     revision = Some(Revision::Own);
                 } else {
                     pass_keys(answered.1, to_far);
-                    renumbered.into_iter().for_each(|(old, new)| to_far.renumber(old, new));
+                    to_far.renumber(&renumbered);
                     revision = Some(Revision::Passed);
                 }
             }
@@ -211,6 +212,12 @@ impl Media {
                 Some(revision) => leg.revise(text, revision),
                 None => leg.propose(text),
             }
+        }
+        for index in ended {
+            // The stream may have had the transport of a BUNDLE group.
+            self.place_transport(cx, legs.side, legs.leg);
+            self.place_transport(cx, legs.side.other(), legs.other);
+            self.drop_stream(cx, index);
         }
     }
 }

@@ -62,6 +62,7 @@ impl Media {
             self.exchange(&mut p, &sdp, body.clone());
             return Ok(body);
         }
+        sdp.spread_transport();
         if p.role == Role::Answer {
             return self.answer(cx, &mut sdp, &mut p);
         }

@@ -2,6 +2,8 @@
 //!
 //! The group follows from the two SDPs of a leg, so the record of a call needs nothing further. Each stream
 //! keeps its own ports in the relay, but the group uses only those of its first stream, the *tagged* one.
+//! If we decline the stream that the peer has tagged, our SDP may keep a *placeholder* for it (see
+//! `Negotiation::draft`). A placeholder has no ports in the relay, and the next stream counts as tagged here.
 
 use bytes::Bytes;
 use media_types::{Bundle, Protection};
@@ -19,15 +21,6 @@ use crate::sdp::{Group, Scheme, Sdp, Security, Setup, StreamAnchor};
 /// The most sources of a stream that are taken from SDP.
 const SSRCS_MAX: usize = 16;
 
-/// The streams that both SDPs of a leg have in their group.
-fn agreed(leg: &LegSdp<'_>) -> Group {
-    let (Some(ours), Some(theirs)) = (leg.ours(), leg.theirs()) else { return Group::new() };
-    let ours = ours.group();
-    let mut group = theirs.group();
-    group.retain(|index| ours.contains(index));
-    group
-}
-
 /// The SDPs in force on a leg, unless ours plainly has no group. Most calls are spared their parsing.
 fn with_group(leg: &Negotiation) -> Option<LegSdp<'_>> {
     let in_force = leg.in_force();
@@ -37,7 +30,7 @@ fn with_group(leg: &Negotiation) -> Option<LegSdp<'_>> {
 
 /// The group that is in force on a leg.
 pub(crate) fn group_of(leg: &Negotiation) -> Group {
-    with_group(leg).map(|sdps| agreed(&sdps)).unwrap_or_default()
+    with_group(leg).map(|sdps| sdps.group().clone()).unwrap_or_default()
 }
 
 /// The stream that has the transport of a leg's group.
@@ -52,12 +45,12 @@ pub(crate) fn transport(protection: &Protection, index: usize) -> usize {
 
 /// The relay's terms for stream `index` of a leg; `None` unless it is bundled.
 pub(super) fn terms(leg: &LegSdp<'_>, index: usize) -> Option<Box<Bundle>> {
-    let group = agreed(leg);
+    let group = leg.group();
     let (ours, theirs) = leg.stream(index).filter(|_| group.contains(&index))?;
     let mut ssrcs: SmallVec<_> = theirs.ssrcs().collect();
     ssrcs.dedup();
     ssrcs.truncate(SSRCS_MAX);
-    let ids = [leg.ours(), leg.theirs()].map(|sdp| sdp?.security(index)?.mid_extension);
+    let ids = [leg.ours()?.mid_extension(ours), leg.theirs()?.mid_extension(theirs)];
     Some(Box::new(Bundle {
         transport: u8::try_from(*group.first()?).ok()?,
         mid: ours.mid()?.into(),
@@ -78,7 +71,7 @@ impl Media {
     /// after an offer has removed that one, or has tagged a new one (RFC 9143 §7.5.3).
     pub(super) fn place_transport(&mut self, cx: &mut Cx<'_>, side: Side, leg: &Leg) -> Option<()> {
         let sdps = with_group(&leg.sdp)?;
-        let tagged = *agreed(&sdps).first()?;
+        let tagged = *sdps.group().first()?;
         let named = sdps.ours()?.stream(tagged)?.rtp?;
         let holder = self
             .streams
@@ -99,13 +92,16 @@ pub(crate) struct Layout<'l> {
     anchors: SmallVec<[StreamAnchor; 2]>,
     securities: Securities,
     group: Group,
+    /// The group in the SDP before we rewrite it.
+    written_group: Group,
     leg: &'l Negotiation,
 }
 
 impl<'l> Layout<'l> {
     pub(crate) fn new(sdp: &Sdp<'_>, rewrite: &Rewrite, leg: &'l Negotiation) -> Layout<'l> {
         let (anchors, securities) = (rewrite.anchors.clone(), rewrite.securities.clone());
-        let mut layout = Layout { anchors, securities, group: Group::new(), leg };
+        let written_group = if securities.is_empty() { Group::new() } else { sdp.group() };
+        let mut layout = Layout { anchors, securities, group: Group::new(), written_group, leg };
         let is_on = |index: &usize| {
             layout.security(*index).is_some_and(|security| security.scheme == Scheme::Dtls)
                 && sdp.media().get(*index).is_some_and(|media| media.port() != 0)
@@ -116,9 +112,9 @@ impl<'l> Layout<'l> {
             return layout;
         };
         let former = LegSdp::of(leg.in_force());
-        let established = agreed(&former);
+        let established = former.group();
         if first.setup == Some(Setup::ActPass) {
-            layout.offer(sdp, &streams, &former, &established);
+            layout.offer(sdp, &streams, &former, established);
             // RFC 9143 §7.2: the first offer has ports for each stream, because the peer may decline the group.
             if established.is_empty() {
                 return layout;
@@ -130,7 +126,7 @@ impl<'l> Layout<'l> {
             group.sort_by_key(rank);
             layout.group = group;
         }
-        layout.share_transport(rewrite.transport, &former, &established);
+        layout.share_transport(rewrite.transport, &former, established);
         layout
     }
 
@@ -145,6 +141,13 @@ impl<'l> Layout<'l> {
         }
         sdp.secure(&self.securities, &self.anchors);
         sdp.set_group(&self.group);
+        // Transport-wide feedback numbers the packets of a whole transport. A peer with a port for each
+        // stream would report the other streams' packets as lost, and would misread reports on a group.
+        for index in 0..sdp.media().len() {
+            if self.group.contains(&index) != self.written_group.contains(&index) {
+                sdp.remove_transport_feedback(index);
+            }
+        }
         video::make_numbers_unique(sdp, &self.group, self.leg);
         if sdp.media().iter().all(|media| media.port() != 0) {
             return;
@@ -176,16 +179,18 @@ impl<'l> Layout<'l> {
         former: &LegSdp<'_>,
         established: &[usize],
     ) {
+        // For the peer, a stream with a placeholder has never ended: it keeps its MID and stays tagged.
         let is_running = |index: &usize| {
             former
                 .stream(*index)
-                .is_some_and(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0)
+                .is_some_and(|(ours, theirs)| ours.has_transport() && theirs.has_transport())
         };
         let new: Group = streams.iter().copied().filter(|index| !is_running(index)).collect();
         let has_declined_group = established.is_empty() && new.len() < streams.len();
         if !has_declined_group {
             self.group =
-                established.iter().copied().filter(|index| streams.contains(index)).collect();
+                streams.iter().copied().filter(|index| former.has_placeholder(*index)).collect();
+            self.group.extend(established.iter().copied().filter(|index| streams.contains(index)));
             self.group.extend_from_slice(&new);
         }
         let agreed_id = established.first().and_then(|index| former.local(*index)?.mid_extension);

@@ -6,6 +6,7 @@
 //! that takes the call over finds them in its record.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 
 use bytes::Bytes;
 use media_crypto::ice::Credentials;
@@ -22,7 +23,7 @@ use crate::b2bua::call::{FormerSecurity, Leg, Negotiation};
 use crate::b2bua::env::Cx;
 use crate::media::{Encryption, MAX_STREAMS, StreamKind, StreamStats};
 use crate::routing::MediaSecurity;
-use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup};
+use crate::sdp::{Direction, Group, Media, Scheme, Sdp, Security, Setup};
 
 /// The SRTP suites that we offer by SDES, the preferred one first. Some peers support only the
 /// first suite, and take the first `a=crypto` line without looking further.
@@ -36,6 +37,7 @@ fn refuse(reason: &'static str) -> Refusal {
 pub(crate) struct LegSdp<'s> {
     local: Option<Sdp<'s>>,
     remote: Option<Sdp<'s>>,
+    group: OnceCell<Group>,
 }
 
 impl<'s> LegSdp<'s> {
@@ -45,7 +47,7 @@ impl<'s> LegSdp<'s> {
 
     pub(crate) fn of((local, remote): (Option<&'s Bytes>, Option<&'s Bytes>)) -> LegSdp<'s> {
         let parse = |text: Option<&'s Bytes>| Sdp::parse(text?).ok();
-        LegSdp { local: parse(local), remote: parse(remote) }
+        LegSdp { local: parse(local), remote: parse(remote), group: OnceCell::new() }
     }
 
     pub(crate) fn ours(&self) -> Option<&Sdp<'s>> {
@@ -54,6 +56,35 @@ impl<'s> LegSdp<'s> {
 
     pub(crate) fn theirs(&self) -> Option<&Sdp<'s>> {
         self.remote.as_ref()
+    }
+
+    /// The active streams that both SDPs have in their BUNDLE group, in the peer's order.
+    pub(super) fn group(&self) -> &Group {
+        self.group.get_or_init(|| {
+            let (Some(ours), Some(theirs)) = (self.ours(), self.theirs()) else {
+                return Group::new();
+            };
+            let ours = ours.group();
+            let mut group = theirs.group();
+            group.retain(|index| ours.contains(index));
+            group
+        })
+    }
+
+    /// Whether our last SDP has a placeholder for stream `index`, and the peer has not ended that stream.
+    pub(super) fn has_placeholder(&self, index: usize) -> bool {
+        self.stream(index)
+            .is_some_and(|(ours, theirs)| ours.is_placeholder() && theirs.has_transport())
+    }
+
+    /// The protection that the peer knows from the placeholder of stream `index`: the group's, with its own MID.
+    fn of_placeholder(&self, index: usize) -> Option<Security> {
+        if !self.has_placeholder(index) {
+            return None;
+        }
+        let (ours, _) = self.stream(index)?;
+        let shared = self.local(*self.ours()?.group().first()?)?;
+        Some(Security { mid: ours.mid().map(Box::from), ..shared })
     }
 
     /// The direction of stream `index` in the peer's last SDP.
@@ -195,7 +226,7 @@ pub(crate) fn offer(
     ice: &mut Option<Credentials>,
 ) -> Result<Option<Box<Security>>, Refusal> {
     let scheme = accepted(way.demanded, offered)?;
-    let former = way.reader_sdp.local(index);
+    let former = way.reader_sdp.local(index).or_else(|| way.reader_sdp.of_placeholder(index));
     let passed = former.as_ref().is_some_and(|ours| way.passed(index, ours));
     let had = way.reader.sdp.history().encryption.of(kind);
     let follows_writer = matches!(to_offer(way.reader), None | Some(MediaSecurity::EndToEnd));

@@ -76,11 +76,9 @@ impl Media {
             state.kind = StreamKind::Audio;
         }
         let Local { rtp, rtcp } = self.bind(cx, index, StreamKind::Audio, side, side_spec(leg))?;
-        let by_checks = protection.ice.is_some();
-        self.protect(cx, index, side, protection.clone())?;
-        self.set_remote(cx, index, side, remote_of(&stream, leg, by_checks), false)?;
-        self.settle_mux(cx, index, side, ours.rtcp_mux)?;
-        self.prove_hosts(cx, side, leg);
+        let remote = remote_of(&stream, leg, protection.ice.is_some());
+        cx.anchor.check(self.id, &remote)?;
+        let mux = ours.rtcp_mux;
 
         let mut rewrite = Rewrite { transport: self.group_ports(side, leg), ..Rewrite::default() };
         rewrite.anchors.resize(index, StreamAnchor::Off);
@@ -92,13 +90,17 @@ impl Media {
         }
         preconditions::complete(&mut sdp, leg, &asked);
         stated_bandwidth::state(&mut sdp, None, leg, Some(offer));
-        let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp);
+        let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp.answering(offer));
         leg.sdp.receive_offer(offer.clone());
         leg.sdp.send_answer(body.clone());
-        if let Some(terms) = bundle::terms(&LegSdp::new(&leg.sdp), index) {
-            self.place_transport(cx, side, leg);
-            self.protect(cx, index, side, Protection { bundle: Some(terms), ..protection })?;
-        }
+
+        self.place_transport(cx, side, leg);
+        let bundle = bundle::terms(&LegSdp::new(&leg.sdp), index);
+        // Protection is set before the address, so that no packet passes unprotected.
+        self.protect(cx, index, side, Protection { bundle, ..protection })?;
+        self.set_remote(cx, index, side, remote, false)?;
+        self.settle_mux(cx, index, side, mux)?;
+        self.prove_hosts(cx, side, leg);
         Ok(body)
     }
 }
@@ -154,6 +156,7 @@ impl<'s> OwnAnswer<'s> {
         is_allowed: impl Fn(&Sdp<'_>, usize) -> bool,
     ) -> Result<Self, Refusal> {
         let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
+        asked.spread_transport();
         apply_codecs(&mut asked, &leg.trunk.config.codecs);
         let streams = asked.streams().zip(asked.media()).take(MAX_STREAMS).enumerate();
         let usable = streams.filter(|(index, (stream, media))| {
@@ -210,11 +213,12 @@ impl Media {
             }
         }
         let rewrite = self.rewrite_in_place(side, leg, securities);
+        let answering = leg.sdp.answering(offer);
         let draft = |sdp: &mut Sdp<'_>| {
             if rewrite.securities.iter().any(Option::is_some) {
-                write(sdp, &rewrite, Hold::Pass, &leg.sdp)
+                write(sdp, &rewrite, Hold::Pass, &answering)
             } else {
-                leg.sdp.redraft(sdp)
+                answering.redraft(sdp)
             }
         };
         let mut answer = draft(&mut sdp.clone());

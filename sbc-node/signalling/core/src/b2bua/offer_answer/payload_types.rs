@@ -79,7 +79,7 @@ pub(crate) fn keep_meanings(
     let formats: Vec<Format> = codecs.map(|codec| media.format(&codec)).collect();
     for codec in formats.iter().map(Format::codec) {
         match number_for(leg, index, media, &codec) {
-            Some(payload) if is_rewritable(&codec) => media.renumber(codec.payload, payload),
+            Some(payload) if is_rewritable(&codec) => media.renumber(&[(codec.payload, payload)]),
             _ if may_remove && (codec.is_auxiliary() || media.media_codecs().len() > 1) => {
                 media.remove_format(codec.payload);
             }

@@ -54,8 +54,10 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
         // They were about the call that the transferee leaves, and it will report no further status.
         media.remove_preconditions();
         // A stream that was declined has no ports that the leg could take along.
-        if sdps.stream(index).is_some_and(|(ours, _)| ours.port() == 0 && !ours.is_bundle_only()) {
-            media.reject();
+        match sdps.stream(index) {
+            Some((ours, _)) if ours.is_placeholder() => media.make_placeholder(),
+            Some((ours, _)) if ours.port() == 0 && !ours.is_bundle_only() => media.reject(),
+            Some(_) | None => {}
         }
         if media.port() == 0 || media.kind() != StreamKind::Audio {
             continue;

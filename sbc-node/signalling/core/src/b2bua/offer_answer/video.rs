@@ -57,7 +57,7 @@ pub(super) fn restore_numbers(sdp: &mut Sdp<'_>, securities: &Securities, p: &Pa
         numbers.sort_unstable();
         numbers.dedup();
         if numbers.len() == codecs.len() {
-            media.renumber_all(&pairs);
+            media.renumber_video(&pairs);
         }
     }
 }
@@ -88,7 +88,7 @@ pub(super) fn make_numbers_unique(sdp: &mut Sdp<'_>, group: &[usize], leg: &Nego
             };
             let taken = media.described_formats().into_iter().filter(is_taken);
             let pairs: Vec<(u8, u8)> = taken.map(|(number, _)| number).zip(&mut free).collect();
-            media.renumber_all(&pairs);
+            media.renumber_video(&pairs);
         }
         meanings.extend(media.described_formats());
     }
