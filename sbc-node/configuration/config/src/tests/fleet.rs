@@ -3,6 +3,7 @@
 mod calls;
 mod changes;
 mod emergency;
+mod identity;
 mod lab;
 mod names;
 
