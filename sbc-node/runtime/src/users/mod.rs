@@ -58,11 +58,12 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let settings_changed = Arc::clone(&users.settings_changed);
     let (changed, changes) = mpsc::channel(SETTINGS_MAX);
     node.spawn("user settings", users.follow_settings(changes));
+    let table = sbc_config::changed_settings();
     node.on_event(move |event| {
         let Event::UserSettings { aor, settings } = event else { return };
         tracing::info!(user = %aor, "a user has changed its settings by a feature code or a phone button");
         settings_changed.notify_one();
-        unstored.add(aor, (**settings).clone(), || {
+        unstored.add(&table, aor, (**settings).clone(), || {
             let sent = changed.try_send(aor.clone());
             if let Err(error) = &sent {
                 tracing::warn!(%error, "settings of a user are lost at the next restart");

@@ -33,8 +33,18 @@ pub(super) struct Unstored(Mutex<HashMap<Box<str>, Option<UserSettings>>>);
 impl Unstored {
     /// Notes a change. `enqueue` is called unless the user has a place in the queue of writes, and returns
     /// whether it has got one.
-    pub(super) fn add(&self, aor: &str, settings: UserSettings, enqueue: impl FnOnce() -> bool) {
+    pub(super) fn add(
+        &self,
+        table: &ChangedSettings,
+        aor: &str,
+        settings: UserSettings,
+        enqueue: impl FnOnce() -> bool,
+    ) {
         let mut waiting = self.0.lock();
+        // The shard has changed the table already, but the result of an earlier write may have undone that since.
+        if let Err(error) = table.set(aor, Some(settings.clone())) {
+            tracing::error!(user = aor, %error, "settings of a user are not applied");
+        }
         if waiting.get(aor).is_some_and(Option::is_some) || enqueue() {
             waiting.insert(aor.into(), Some(settings));
         }
@@ -44,8 +54,12 @@ impl Unstored {
         self.0.lock().get_mut(aor)?.take()
     }
 
-    fn has_next(&self, aor: &str) -> bool {
-        self.0.lock().get(aor).is_some_and(Option::is_some)
+    /// Calls `apply`, unless a further write of the user waits.
+    fn unless_next(&self, aor: &str, apply: impl FnOnce()) {
+        let waiting = self.0.lock();
+        if waiting.get(aor).is_none_or(Option::is_none) {
+            apply();
+        }
     }
 
     /// Calls `catch_up` if no further write of the user waits, before any other change is applied.
@@ -148,13 +162,13 @@ impl Users {
             None => (key.to_owned(), source.realm.clone().unwrap_or_default()),
         };
         self.edit_file(Edit::Settings(name, realm, settings.clone())).await?;
-        let has_changed = registrar.settings.get(aor).is_some_and(|later| *later != settings);
-        if has_changed || self.unstored.has_next(aor) {
-            return Ok(());
-        }
-        // From now on the settings in the file apply, which an operator may edit.
-        registrar.settings.set(aor, None)?;
-        self.settings_changed.notify_one();
+        self.unstored.unless_next(aor, || {
+            // From now on the settings in the file apply, which an operator may edit.
+            if registrar.settings.get(aor).is_none_or(|later| *later == settings) {
+                set(&registrar.settings, aor, None);
+                self.settings_changed.notify_one();
+            }
+        });
         Ok(())
     }
 
@@ -219,8 +233,9 @@ pub(super) fn follow_shared_settings(
     changed: Arc<Notify>,
 ) {
     let settings = sbc_config::changed_settings();
+    let items = cluster.items.clone();
     cluster.items.on_change(stored::SETTINGS, move |change| {
-        apply(&settings, &unstored, change);
+        apply(&settings, &unstored, change, |name| items.get(name));
         changed.notify_one();
     });
 }
@@ -231,24 +246,30 @@ fn set(settings: &ChangedSettings, aor: &str, value: Option<&[u8]>) {
     }
 }
 
-fn apply(settings: &ChangedSettings, unstored: &Unstored, change: ItemChange) {
+/// Applies a change of the cluster's items. `current` reads an item again, because this node may have finished a
+/// later write since the change was reported.
+fn apply(
+    settings: &ChangedSettings,
+    unstored: &Unstored,
+    change: ItemChange,
+    current: impl Fn(&[u8]) -> Option<Arc<[u8]>>,
+) {
     let of = |name: &[u8]| {
         let aor = name.strip_prefix(stored::SETTINGS)?;
         Some(String::from_utf8_lossy(aor).into_owned())
     };
-    let set = |name: &[u8], value: Option<&[u8]>| {
+    let refresh = |name: &[u8]| {
         let Some(aor) = of(name) else { return };
-        unstored.unless_waiting(&aor, || set(settings, &aor, value));
+        unstored.unless_waiting(&aor, || set(settings, &aor, current(name).as_deref()));
     };
     match change {
-        ItemChange::Put { name, value } => set(&name.0, Some(&value)),
-        ItemChange::Removed { name } => set(&name.0, None),
+        ItemChange::Put { name, .. } | ItemChange::Removed { name } => refresh(&name.0),
         ItemChange::All(items) => {
             let known: HashSet<String> = items.iter().filter_map(|(name, _)| of(&name.0)).collect();
             for aor in settings.users().iter().filter(|aor| !known.contains(&***aor)) {
-                set(&stored::settings_key(aor), None);
+                refresh(&stored::settings_key(aor));
             }
-            items.iter().for_each(|(name, value)| set(&name.0, Some(value)));
+            items.iter().for_each(|(name, _)| refresh(&name.0));
         }
     }
 }
@@ -259,30 +280,54 @@ mod tests {
 
     use super::*;
 
+    const AOR: &str = "bob@example.com";
+
+    /// The settings after a first key, and after a second key.
+    fn two_keys() -> (UserSettings, UserSettings) {
+        let first = UserSettings { do_not_disturb: true, ..UserSettings::default() };
+        (first.clone(), UserSettings { busy: Some("1".into()), ..first })
+    }
+
+    /// Reports a stored change while the cluster holds `current`, and returns the settings that apply then.
+    fn report(
+        table: &ChangedSettings,
+        unstored: &Unstored,
+        change: &UserSettings,
+        current: &UserSettings,
+    ) -> UserSettings {
+        let name = ItemKey(stored::settings_key(AOR).into());
+        let value = stored::settings_out(change).to_vec().into();
+        let current = |_: &[u8]| Some(stored::settings_out(current).to_vec().into());
+        apply(table, unstored, ItemChange::Put { name, value }, current);
+        Arc::unwrap_or_clone(table.get(AOR).unwrap())
+    }
+
     #[test]
     fn the_stored_result_of_one_key_does_not_undo_the_next() {
-        let aor = "bob@example.com";
         let (table, unstored) = (ChangedSettings::new(1_000), Unstored::default());
-        let first = UserSettings { do_not_disturb: true, ..UserSettings::default() };
-        let second = UserSettings { busy: Some("1".into()), ..first.clone() };
-        unstored.add(aor, first.clone(), || true);
-        assert_eq!(unstored.begin_write(aor).as_ref(), Some(&first));
-        unstored.add(aor, UserSettings::default(), || true);
-        unstored.add(aor, second.clone(), || panic!("a user has one place in the queue"));
-        table.set(aor, Some(second.clone())).unwrap();
-        let first_is_stored = || {
-            let name = ItemKey(stored::settings_key(aor).into());
-            let value = stored::settings_out(&first).to_vec().into();
-            apply(&table, &unstored, ItemChange::Put { name, value });
-            table.get(aor).map(Arc::unwrap_or_clone)
-        };
-        assert_eq!(first_is_stored().as_ref(), Some(&second));
-        unstored.end_write(aor, || panic!("a change still waits"));
-        assert_eq!(unstored.begin_write(aor).as_ref(), Some(&second));
-        assert_eq!(first_is_stored().as_ref(), Some(&second));
+        let (first, second) = two_keys();
+        unstored.add(&table, AOR, first.clone(), || true);
+        assert_eq!(unstored.begin_write(AOR).as_ref(), Some(&first));
+        unstored.add(&table, AOR, UserSettings::default(), || true);
+        unstored.add(&table, AOR, second.clone(), || panic!("a user has one place in the queue"));
+        assert_eq!(report(&table, &unstored, &first, &first), second);
+        unstored.end_write(AOR, || panic!("a change still waits"));
+        assert_eq!(unstored.begin_write(AOR).as_ref(), Some(&second));
+        assert_eq!(report(&table, &unstored, &first, &first), second);
         let mut has_caught_up = false;
-        unstored.end_write(aor, || has_caught_up = true);
+        unstored.end_write(AOR, || has_caught_up = true);
         assert!(has_caught_up);
-        assert_eq!(first_is_stored().as_ref(), Some(&first));
+        assert_eq!(report(&table, &unstored, &first, &second), second, "the report is late");
+        assert_eq!(report(&table, &unstored, &first, &first), first, "another node has written");
+    }
+
+    #[test]
+    fn a_write_that_ends_between_a_key_and_its_event_does_not_undo_the_key() {
+        let (table, unstored) = (ChangedSettings::new(1_000), Unstored::default());
+        let (first, second) = two_keys();
+        table.set(AOR, Some(second.clone())).unwrap();
+        report(&table, &unstored, &first, &first);
+        unstored.add(&table, AOR, second.clone(), || true);
+        assert_eq!(table.get(AOR).as_deref(), Some(&second));
     }
 }
