@@ -4,6 +4,7 @@ mod cluster;
 mod edit;
 mod handover;
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,8 +19,10 @@ use sbc_store::rows::ClusterRows;
 use crate::assembly::Assembly;
 use crate::audit::{self, Actor, AuditLog, Change, ChangeOutcome, Via};
 use crate::component::Component;
+use crate::in_force::Running;
 use crate::prepare::{Loader, on_own_thread, refused};
-use crate::versions::file_edit::note_if_in_force;
+use crate::sources::OperatorDigest;
+use crate::versions::file_edit::{note, note_if_in_force};
 use crate::versions::queue::ChangeQueue;
 use crate::versions::{EditedSections, Follower};
 use crate::{names, numbers};
@@ -86,6 +89,8 @@ pub struct Reloader {
     changes: Arc<ChangeQueue>,
     rows: Option<Arc<ClusterRows>>,
     audit: Arc<AuditLog>,
+    /// Held during a reload, which must not see the half-finished work of another one.
+    one_reload: tokio::sync::Mutex<()>,
     counts: Reloads,
     /// The first problem of the last reload, if that was refused.
     refusal: Mutex<Option<String>>,
@@ -98,7 +103,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let problems: Vec<Problem> = node.take()?;
     let follower = Follower::new(Arc::clone(&loader), node.events.clone(), problems);
     let follower = node.add_with_metrics(follower);
-    let (counts, refusal) = Default::default();
+    let (one_reload, counts, refusal) = Default::default();
     let (rows, audit) = (node.find(), node.get()?);
     let changes = Arc::new(ChangeQueue::default());
     let queue = Arc::clone(&changes);
@@ -108,6 +113,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         changes: queue,
         rows,
         audit,
+        one_reload,
         counts,
         refusal,
     });
@@ -158,8 +164,18 @@ impl Reloader {
     pub async fn reload(self: &Arc<Self>) -> ReloadResult {
         self.loader.users.prepare_owners().await;
         // A task of its own, because an activation must not end half way when the caller goes.
-        let applied = tokio::spawn(Arc::clone(self).read_and_apply(audit::author())).await;
-        let outcome = match applied.unwrap_or_else(|error| Err(refused(error))) {
+        let own = Arc::clone(self);
+        let author = audit::author();
+        let reload = tokio::spawn(async move {
+            let _one_reload = own.one_reload.lock().await;
+            own.record(own.read_and_apply(author).await)
+        });
+        reload.await.unwrap_or_else(|error| self.record(Err(refused(error))))
+    }
+
+    /// Counts a finished reload, and raises or clears its alarm.
+    fn record(&self, applied: Result<Vec<String>, Vec<Problem>>) -> ReloadResult {
+        let outcome = match applied {
             Ok(changes) => ReloadResult { applied: true, problems: Vec::new(), changes },
             Err(problems) => ReloadResult { problems, ..ReloadResult::default() },
         };
@@ -173,7 +189,7 @@ impl Reloader {
         outcome
     }
 
-    async fn read_and_apply(self: Arc<Self>, author: String) -> Result<Vec<String>, Vec<Problem>> {
+    async fn read_and_apply(self: &Arc<Self>, author: String) -> Result<Vec<String>, Vec<Problem>> {
         let Some(edit) = self.checked_edit().await? else {
             return self.load_file(EditedSections::Refuse).await;
         };
@@ -182,7 +198,10 @@ impl Reloader {
         if edit.needs_machine_part {
             changes.extend(self.load_file(EditedSections::Ignore).await?);
         }
+        let sections = OperatorDigest::of(&edit.bundle);
         changes.extend(self.commit_edit(edit, author).await?);
+        // The file may hold the next edit already, which then builds on this one.
+        self.update_note(move |running| note(running, sections)).await;
         changes.extend(self.load_file(EditedSections::Ignore).await?);
         Ok(changes)
     }
@@ -219,11 +238,15 @@ impl Reloader {
         drop(one_at_a_time);
         // A node that has just been turned to the cluster's configuration seeds the first version.
         self.follower.catch_up().await;
+        self.update_note(note_if_in_force).await;
+        Ok(changes)
+    }
+
+    /// Runs `write`, which notes the shared sections that the next edit of the file builds on.
+    async fn update_note(&self, write: impl FnOnce(&Running) -> io::Result<()> + Send + 'static) {
         let running = self.loader.running.load_full();
-        let noted = on_own_thread(move || note_if_in_force(&running).map_err(refused)).await;
-        if let Err(problems) = noted {
+        if let Err(problems) = on_own_thread(move || write(&running).map_err(refused)).await {
             tracing::warn!(?problems, "the next edit of the file may need `sbcctl config apply`");
         }
-        Ok(changes)
     }
 }

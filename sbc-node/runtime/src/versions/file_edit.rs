@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use sbc_config::{Config, Problem, documents};
 use sbc_files::replace::{Access, replace_file};
 use sbc_versions::Bundle;
@@ -18,6 +19,9 @@ use crate::sources::{FileSections, NodeFile, OperatorDigest, Shared, bundle_of};
 
 /// The file in the cluster's data with the digest of the shared sections that were last in force.
 const NOTE: &str = "file-sections";
+
+/// Held while the note is written, because a reload and the follower of versions both write it.
+static WRITING_NOTE: Mutex<()> = Mutex::new(());
 
 /// An edit of the file's shared sections that can become the next version.
 pub(crate) struct FileEdit {
@@ -83,7 +87,7 @@ impl Follower {
 
 /// Notes the shared sections of the node's file if they equal the version that it runs. Blocks.
 pub(crate) fn note_if_in_force(running: &Running) -> std::io::Result<()> {
-    let (Shared::Version { bundle, .. }, Some(note)) =
+    let (Shared::Version { bundle, .. }, Some(path)) =
         (&running.sources.shared, note_path(running))
     else {
         return Ok(());
@@ -96,14 +100,22 @@ pub(crate) fn note_if_in_force(running: &Running) -> std::io::Result<()> {
         let text = sbc_config::read(&running.path);
         text.is_ok_and(|text| FileSections::read(&text, base).digest == digest)
     };
+    let _writing = WRITING_NOTE.lock();
     if is_noted(running, digest) {
         return Ok(());
     }
     // The first version counts even if the file has been edited since the start.
-    if (is_loaded && !note.exists()) || is_on_disk() {
-        replace_file(&note, digest.as_bytes(), Access::Private)?;
+    if (is_loaded && !path.exists()) || is_on_disk() {
+        replace_file(&path, digest.as_bytes(), Access::Private)?;
     }
     Ok(())
+}
+
+/// Notes that the node's file has had these shared sections, and that they have become a version. Blocks.
+pub(crate) fn note(running: &Running, digest: OperatorDigest) -> std::io::Result<()> {
+    let Some(path) = note_path(running) else { return Ok(()) };
+    let _writing = WRITING_NOTE.lock();
+    replace_file(&path, digest.as_bytes(), Access::Private)
 }
 
 /// Whether the file had these shared sections when it last equalled the version in force. Blocks.

@@ -355,8 +355,10 @@ impl Follower {
         match &running.sources.shared {
             Shared::Version { number, bundle } => {
                 self.note_document(OperatorDigest::of(bundle));
+                // The note comes first, because it compares the file, which the operator may edit again soon.
+                let noted = note_if_in_force(running);
                 copy.save(*number, bundle)?;
-                note_if_in_force(running)
+                noted
             }
             // A later start must not go back to a version from before the file took over.
             Shared::File => copy.remove(),
