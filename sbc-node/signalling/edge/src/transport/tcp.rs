@@ -622,6 +622,7 @@ impl Tcp {
                 overdue.push((*id, SendError::Closed));
             } else if since(conn.last_used) >= settings.idle_timeout
                 && conn.kept_until.is_none_or(|until| until <= now)
+                && conn.needed_until.is_none_or(|until| until <= now)
             {
                 stats.idle_closed.add(1);
                 overdue.push((*id, SendError::Closed));
