@@ -110,10 +110,10 @@ kinds! {
     /// - `rates:` …: a new rate deck cannot be loaded, or a node's copy of a
     ///   [version's deck](versions.md#rate-decks) has changed; the previous deck stays active
     Rates = "rates", "SbcAlarm";
-    /// A list of a screening rule that could not be loaded.
+    /// A list of a screening rule that could not be loaded, or is stale.
     ///
-    /// - `screening list FILE:` …: the [list](screening.md#lists) is missing or has wrong rows; the
-    ///   previous list stays active
+    /// - `screening list FILE:` …: the [list](screening.md#lists) is missing, has wrong rows or is older than
+    ///   `max-age`; the previous list stays active
     Screening = "screening", "SbcAlarm";
     /// A registration with a trunk.
     ///

@@ -295,7 +295,7 @@ macro_rules! cdr_fields {
                 bytes: u64 = sent.bytes,
                 /// Packets that the SBC dropped.
                 dropped: u64 = sent.dropped,
-                /// Packets that were lost on the way to the SBC.
+                /// Packets that were lost on the way to the SBC. An estimate if nftables relays without RTCP.
                 lost: u64 = sent.lost,
                 /// Jitter in microseconds.
                 jitter_us: u64 = sent.jitter_us,
