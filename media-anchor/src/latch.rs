@@ -318,18 +318,18 @@ impl SideLatch {
     /// Takes a keepalive from the IP address of the SIP peer: STUN, RTCP or any other datagram that is not media
     /// (RFC 6263 §4). An endpoint that only receives opens its NAT with these. Returns whether it was learnt.
     pub(crate) fn keepalive(&mut self, now: Instant, src: SocketAddr) -> bool {
-        if self.trusts_sdp() || self.is_signalled_host(src) || matches!(self.state, State::Closed) {
+        if self.trusts_sdp() || self.is_signalled_host(src) {
             return false;
         }
-        if let Direction::Silent { may_have_moved: true } = self.direction {
+        let may_have_moved = self.direction == Direction::Silent { may_have_moved: true };
+        if may_have_moved {
             self.direction = Direction::Silent { may_have_moved: false };
-            if self.learnt() != Some(src) {
-                self.state = State::Learning(Box::default());
-            }
         }
+        // An endpoint that has latched by its media keeps its stream during a hold.
         let State::Learning(probation) = &mut self.state else { return false };
         let former = probation.keepalive;
-        let is_taken = former.is_some_and(|(addr, at)| addr != src && now < at + KEEPALIVE_LOST);
+        let is_taken = !may_have_moved
+            && former.is_some_and(|(addr, at)| addr != src && now < at + KEEPALIVE_LOST);
         if is_taken || probation.sender().is_some() {
             return false;
         }

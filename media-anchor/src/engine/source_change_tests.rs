@@ -90,6 +90,8 @@ fn a_device_that_only_receives_is_followed_after_its_offer_and_nobody_else_is() 
         bench.command(offer());
         bench.is_relayed(port(1_000), &STUN);
         for (old, new) in [(port(1_000), port(2_000)), (port(2_000), port(3_000))] {
+            // A phone on hold is not replaced by a neighbour behind the same NAT.
+            let (old, expected) = if has_sent { (port(1_000), port(1_000)) } else { (old, new) };
             bench.is_relayed(new, &STUN);
             assert_eq!(bench.destination(), Some(old), "no offer has come");
             bench.command(offer());
@@ -97,7 +99,7 @@ fn a_device_that_only_receives_is_followed_after_its_offer_and_nobody_else_is() 
             talk(&mut bench, stranger());
             assert_eq!(bench.destination(), Some(old), "{latch:?} {has_sent}");
             bench.is_relayed(new, &STUN);
-            assert_eq!(bench.destination(), Some(new), "{latch:?} {has_sent}");
+            assert_eq!(bench.destination(), Some(expected), "{latch:?} {has_sent}");
         }
     }
 }
