@@ -6,7 +6,7 @@ use sbc_cluster::NodeId;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     CallerDialog, DialogName, FoundCall, PickupClaim, PickupMessage, PickupQuery, PickupStep,
-    PickupTarget, ResolveId, ShardAddress,
+    PickupTarget, ResolveId, ScreenedAs, ShardAddress,
 };
 use sbc_core::user_id::UserId;
 use sbc_edge::transport::remote_flow::remote;
@@ -43,6 +43,8 @@ pub(super) fn encode(
             trunk: claim.trunk.to_string(),
             flow: flow_out(&claim.flow, names),
             invite: claim.invite.clone(),
+            withheld: claim.screened_as == Some(ScreenedAs::Withheld),
+            replaced: claim.screened_as == Some(ScreenedAs::Replaced),
         }),
         PickupStep::Answer(ok) => Step::Answer(Bytes::clone(ok)),
         PickupStep::Refusal(status) => Step::Refusal((*status).into()),
@@ -73,6 +75,11 @@ pub(super) fn decode(
                 trunk: claim.trunk.into(),
                 flow,
                 invite: claim.invite,
+                screened_as: match (claim.withheld, claim.replaced) {
+                    (true, _) => Some(ScreenedAs::Withheld),
+                    (false, true) => Some(ScreenedAs::Replaced),
+                    (false, false) => None,
+                },
             }))
         }
         Step::Answer(ok) => PickupStep::Answer(ok),
@@ -167,6 +174,7 @@ mod tests {
                 trunk: "phones".into(),
                 flow,
                 invite,
+                screened_as: Some(ScreenedAs::Replaced),
             }))
         };
         let unchanged = [

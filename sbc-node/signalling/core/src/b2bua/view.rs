@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::call::{
     Awaited, CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase,
-    Recipient, ScreenedAs, Setup, Taps, slot, swap_in_message,
+    Recipient, Setup, Taps, slot, swap_in_message,
 };
 use super::env::Cx;
 use super::offer_answer::Media;
 use crate::call_id::CallId;
 use crate::contract::AgentAssignment;
-use crate::contract::{EndCause, EndedBy, RecordingState};
+use crate::contract::{EndCause, EndedBy, RecordingState, ScreenedAs};
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Play, Side};
 use crate::net::InterfaceId;

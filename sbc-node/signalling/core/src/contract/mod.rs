@@ -15,6 +15,7 @@
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
 //! | `moved_dialogs.rs` | dialogs that an attended transfer has moved to another shard |
 //! | `pickup.rs` | the messages between shards by which a phone picks up a call |
+//! | `screened_as.rs` | the change that a screening rule has made to a caller's number |
 //! | `text.rs` | the owner and the record of an SMS |
 //! | `watch.rs` | reports to the components beside the core, and their orders |
 
@@ -34,6 +35,7 @@ mod recording;
 mod refused_request;
 mod replicated_call;
 mod replicated_subscription;
+mod screened_as;
 mod sdp_history;
 mod text;
 mod traced_message;
@@ -55,6 +57,7 @@ pub use recording::*;
 pub use refused_request::*;
 pub use replicated_call::*;
 pub use replicated_subscription::*;
+pub use screened_as::*;
 pub use sdp_history::*;
 pub use text::*;
 pub use traced_message::*;

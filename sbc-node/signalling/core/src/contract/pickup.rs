@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{DialogName, ResolveId};
+use super::{DialogName, ResolveId, ScreenedAs};
 use crate::call_id::CallId;
 use crate::net::Flow;
 use crate::user_id::UserId;
@@ -115,6 +115,8 @@ pub struct PickupClaim {
     pub flow: Flow,
     /// The picker's INVITE as it came.
     pub invite: Bytes,
+    /// The change that a screening rule has made to the picker's number.
+    pub screened_as: Option<ScreenedAs>,
 }
 
 impl std::fmt::Debug for PickupClaim {

@@ -33,15 +33,6 @@ impl ConnectedIdentity {
     }
 }
 
-/// The change that a screening rule has made to a caller's number. It holds for as long as the caller's leg,
-/// in every call to which that leg is transferred.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ScreenedAs {
-    Withheld,
-    /// By the `caller-id` of the leg's trunk.
-    Replaced,
-}
-
 /// The identity that the SBC presents for a caller.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerId {

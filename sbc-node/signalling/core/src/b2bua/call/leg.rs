@@ -4,9 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::identity::ScreenedAs;
 use super::negotiation::Negotiation;
-use crate::contract::{CdrLeg, MovedDialog};
+use crate::contract::{CdrLeg, MovedDialog, ScreenedAs};
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
 use crate::net::{ConnId, Flow, InterfaceId, Target, Transport};

@@ -236,6 +236,7 @@ impl Picker {
         let tag = cx.ids().tag(call.hint).as_str().into();
         let mut leg = Leg {
             user: Some(claim.query.picker.clone()),
+            screened_as: claim.screened_as,
             sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&trunk.config),
             group: if call.a.group == 0 { listener_group } else { call.a.group },
             ..Leg::new(trunk, uas_dialog(&received, &tag, &claim.flow), hop)

@@ -5,7 +5,7 @@ use std::fmt;
 use super::gate::Gate;
 use super::ims;
 use super::numbers::translated_uri;
-use crate::b2bua::call::ScreenedAs;
+use crate::contract::ScreenedAs;
 use crate::net::Host;
 use crate::registrar::ANONYMOUS;
 use crate::routing::{Dialect, Field, TrunkConfig};

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use super::body::{Other, is_multipart, is_of_session, others, part};
 use super::{body, identity, ims};
-use crate::b2bua::call::ScreenedAs;
+use crate::contract::ScreenedAs;
 use crate::digest::Credentials;
 use crate::routing::{HeaderPolicy, HeaderRule, TrunkConfig, has_esnet, is_personal};
 use crate::sip::{Builder, Header, HeaderName, Message, Params, percent_decode};

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use sbc_sip::lines::position2;
 
-use crate::b2bua::call::{ConnectedIdentity, Leg, ScreenedAs};
+use crate::b2bua::call::{ConnectedIdentity, Leg};
 use crate::b2bua::env::{Cx, Sender};
+use crate::contract::ScreenedAs;
 use crate::net::Flow;
 use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
 use crate::routing::TrunkConfig;

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath, ScreenedAs};
+use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
 use crate::b2bua::offer_answer::early_offer::offers_early;
-use crate::contract::{ReplicatedCall, ReplicatedLeg};
+use crate::contract::{ReplicatedCall, ReplicatedLeg, ScreenedAs};
 use crate::dialog::Dialog;
 use crate::invite_dialog::{InviteDialog, OwedAck};
 use crate::net::{INTERNAL, InterfaceId, Listener, Target};

@@ -287,6 +287,7 @@ pub(super) fn claim(cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
         trunk: candidate.sender.trunk.name().clone(),
         flow: candidate.request.flow,
         invite: candidate.received.as_bytes().clone(),
+        screened_as: candidate.screened_as,
     };
     if let Some(id) = wait(cx, candidate, CLAIM_TIME) {
         cx.send_pickup(shard, id, PickupStep::Claim(Box::new(claim)));

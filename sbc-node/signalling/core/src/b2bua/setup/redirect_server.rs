@@ -17,13 +17,12 @@ use bytes::Bytes;
 
 use super::invite::{Accepted, NewCall};
 use super::signature::{self, CallerClaims, Passports};
-use crate::b2bua::call::ScreenedAs;
 use crate::b2bua::env::{Candidate, Cx, InboundRequest, Refuse};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal::cdr_without_call;
 use crate::b2bua::message::{identity, refer_to, secure};
 use crate::consult::Findings;
-use crate::contract::{Cdr, CdrContact, Destination, EndCause, EndedBy, Event};
+use crate::contract::{Cdr, CdrContact, Destination, EndCause, EndedBy, Event, ScreenedAs};
 use crate::net::{Host, Transport};
 use crate::passport::Signature;
 use crate::routing::{

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::verstat;
-use crate::b2bua::call::ScreenedAs;
 use crate::b2bua::env::{Candidate, Cx, Refuse};
 use crate::b2bua::message::identity;
 use crate::consult::LookUp;
-use crate::contract::CdrIdentity;
+use crate::contract::{CdrIdentity, ScreenedAs};
 use crate::grounds::Grounds;
 use crate::passport::Signature;
 use crate::routing::{NETWORK_BLOCKED, PresentedNumber, RejectCause, ScreenAction, ScreenedCall};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster::*;
 use super::recording::{KEY, file, text};
+use super::screening::rule;
 use super::world::*;
 use crate::consult::{Decision, Question, Reply};
 use crate::contract::{AdoptMode, Command, EndCause, EndedBy, Input, PickupStep};
@@ -16,6 +17,7 @@ use crate::presence::Policy;
 use crate::registrar::UserSettings;
 use crate::routing::{
     CallLimits, CallerLimit, CallsBy, RecordMode, RecordingConfig, RouteMatch, RouteTarget,
+    ScreenAction, ScreenConditions,
 };
 use crate::sip::{HeaderName, Message, Method};
 use crate::user_id::UserId;
@@ -137,6 +139,25 @@ fn count(w: &World, who: Who, method: &Method) -> usize {
 
 fn remote(w: &World, side: Side) -> String {
     w.anchor.side(0, side).remote.unwrap().rtp.unwrap().to_string()
+}
+
+#[test]
+fn a_picker_whose_number_a_rule_withholds_cannot_name_itself_later() {
+    let crosses = |action| {
+        let mut settings = office();
+        let of_phones =
+            ScreenConditions { tenants: vec!["a.example".into()], ..Default::default() };
+        settings.screening = vec![rule("phones", of_phones, action)];
+        settings.pbx.trusted = true;
+        let (mut h, _) = ringing(settings);
+        assert_eq!(picks(&mut h, SDP_B), Some(200));
+        let (for_caller, for_picker) = (ok(&h.w, Who::A), ok(&h.w, Who::B));
+        in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
+        in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
+        in_dialog(&mut h.w, Who::B, &for_picker, "INFO", "Privacy: none\n");
+        last(&h.w, Who::A, |m| m.method() == Some(&Method::Info)).has(HeaderName::Privacy)
+    };
+    assert!(crosses(ScreenAction::Count) && !crosses(ScreenAction::Withhold));
 }
 
 #[test]
