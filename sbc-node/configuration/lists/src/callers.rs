@@ -196,7 +196,11 @@ mod tests {
         ] {
             assert_eq!(list_in(&[code], other), Ok(list(clean).unwrap()), "{other}");
         }
-        assert!(list_in(&["1"], "1900*\n").unwrap().contains("+19005550100"));
+        for codes in [&["1"][..], &[]] {
+            let list = parse(&Text::of("1900*".into()).unwrap(), &CountryCodes::new(codes));
+            assert!(list.faults.is_empty() && list.warning.is_none());
+            assert!(list.set.contains("+19005550100"));
+        }
     }
 
     #[test]

@@ -34,6 +34,11 @@ pub(crate) enum Notation {
 }
 
 impl CountryCodes {
+    /// Codes without their `+`, in ascending order.
+    pub fn new(codes: &[&str]) -> CountryCodes {
+        CountryCodes(codes.iter().map(|code| (*code).to_owned()).collect())
+    }
+
     /// The codes in replacements such as `+49$1`.
     pub fn of<'a>(rules: impl IntoIterator<Item = &'a Translation>) -> CountryCodes {
         let mut codes: Vec<String> = rules.into_iter().filter_map(added_code).collect();
@@ -64,6 +69,8 @@ impl CountryCodes {
             return if is_whole { Notation::HomeWithoutPlus } else { Notation::National };
         }
         match digits.len() {
+            // A block has no telling length, so only a known country can show that its code is missing.
+            _ if is_block && self.is_empty() => Notation::Complete,
             _ if is_block => Notation::National,
             NANP_DIGITS if is_nanp => Notation::NorthAmerican,
             ..LONG_DIGITS_MIN => Notation::National,
@@ -81,11 +88,4 @@ fn added_code(rule: &Translation) -> Option<String> {
         return None;
     }
     Some(if code.starts_with(NANP) { NANP } else { code }.to_owned())
-}
-
-#[cfg(test)]
-impl CountryCodes {
-    pub(crate) fn new(codes: &[&str]) -> CountryCodes {
-        CountryCodes(codes.iter().map(|code| (*code).to_owned()).collect())
-    }
 }

@@ -34,7 +34,8 @@ type Key = (PathBuf, CountryCodes);
 /// A list for a configuration that is being read.
 pub struct OpenedList {
     pub list: Arc<NumberList>,
-    /// Empty if there is a former list to keep. Otherwise the list has the rows that are right.
+    /// With faults, the list is a former one of the same file, or else has the rows that are right. Empty if
+    /// a complete list with the same country codes is loaded.
     pub faults: Faults,
     /// See [`CallerList::warning`].
     pub warning: Option<String>,
@@ -66,6 +67,12 @@ impl Lists {
         }
         let found = version(path);
         let CallerList { set, faults, warning } = callers::read(path, codes);
+        // New country codes must not cost a complete list while its file is broken.
+        if !faults.is_empty()
+            && let Some(list) = self.complete_list_of(path)
+        {
+            return OpenedList { list, faults, warning: None };
+        }
         let list = Arc::new(NumberList::new(set));
         let loaded = Loaded {
             list: Arc::downgrade(&list),
@@ -80,6 +87,14 @@ impl Lists {
         // Two configurations may be read at once, and only the list in the table follows its file.
         let known = all.entry(key).or_insert(loaded).list.upgrade();
         OpenedList { list: known.unwrap_or(list), faults, warning }
+    }
+
+    /// A list in use that was read from the file without faults, with any country codes.
+    fn complete_list_of(&self, path: &Path) -> Option<Arc<NumberList>> {
+        let all = self.0.lock();
+        let mut complete =
+            all.iter().filter(|((known, _), loaded)| known == path && loaded.modified.is_some());
+        complete.find_map(|(_, loaded)| loaded.list.upgrade())
     }
 
     /// Keeps all lists up to date until the process ends.
@@ -255,6 +270,18 @@ mod tests {
         let alarms = settle(&lists, &list);
         assert!(alarms[0].contains("lack its country code"), "{alarms:?}");
         assert!(list.contains("+493012345678"));
+    }
+
+    #[test]
+    fn new_country_codes_keep_the_list_of_a_missing_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("dno.csv");
+        std::fs::write(&path, "+493012345678\n").unwrap();
+        let lists = Lists::default();
+        let (_former, _) = open(&lists, &path);
+        std::fs::remove_file(&path).unwrap();
+        let opened = lists.of(&path, &CountryCodes::new(&["44"]));
+        assert!(!opened.faults.is_empty() && opened.list.contains("+493012345678"));
     }
 
     #[test]
