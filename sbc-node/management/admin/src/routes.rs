@@ -325,6 +325,10 @@ async fn explain(
             // Only the Request-URI is translated.
             caller.clone_into(&mut hop.numbers.from);
         }
+        // The call hides a withheld number from an untrusted trunk only when it writes the INVITE.
+        if hop.numbers.withheld && !hop.trunk.config.trusted {
+            "anonymous".clone_into(&mut hop.numbers.from);
+        }
         let registrar = running.core.registrar.as_ref().filter(|_| hop.trunk.config.users);
         let notes = registrar.map(|own| callee::notes(own, table, &query, &hop.numbers.ruri));
         let mut notes = notes.unwrap_or_default();

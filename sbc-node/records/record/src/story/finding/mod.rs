@@ -226,6 +226,14 @@ mod tests {
                 "network-blocked",
                 "blocked the call",
             ),
+            (
+                record(json!({ "answered": null, "media": [], "status": 603, "attempts": [
+                    { "trunk": "alpha", "failure": "f", "status": 603, "said": "Network Blocked" },
+                    { "trunk": "phones", "failure": "f", "status": 486 },
+                ] })),
+                "network-blocked",
+                "blocked the call",
+            ),
             (failed(json!({ "status": 404 })), "number", "+49301234"),
             (failed(json!({ "status": 503 })), "far-end-trouble", "it answered 503"),
             (record(json!({ "cause": "no-ack" })), "no-ack", "`advertise`"),

@@ -13,7 +13,11 @@ pub(super) fn last_failure(record: &ShownCall) -> Option<&Attempt> {
     if record.is_answered() {
         return None;
     }
-    record.attempts.iter().rfind(|attempt| attempt.failure.is_some() && !attempt.was_cancelled())
+    let failures =
+        || record.attempts.iter().filter(|it| it.failure.is_some() && !it.was_cancelled());
+    // The caller of a ring group learns of a block, whichever member has failed last.
+    let block = failures().find(|attempt| record.status == 603 && attempt.is_network_block());
+    block.or_else(|| failures().next_back())
 }
 
 /// The SBC could not bring the call to its target.
