@@ -155,7 +155,7 @@ impl<'c> Stage<'c> {
         let flow = self.flow_from(trunk)?;
         let host = match trunk.config.users {
             true => domain_of(self.config, &self.call.caller),
-            false => flow.local.ip().to_string(),
+            false => self.host_dialled_by(trunk, &flow),
         };
         let (from, to) = (uri(&self.call.caller, &host), uri(&self.call.called, &host));
         let name = self.call.caller_name.as_deref().map(|name| format!("{} ", sip::quote(name)));
@@ -527,6 +527,18 @@ impl<'c> Stage<'c> {
         };
         let port = peer.port.unwrap_or(5060);
         self.flow(config.interface, peer.transport, SocketAddr::new(address, port))
+    }
+
+    /// The host in the Request-URI of a trunk's calls. A peer of a fleet knows only the front's address, which may
+    /// be the domain of a tenant.
+    fn host_dialled_by(&self, trunk: &Trunk, flow: &Flow) -> String {
+        if trunk.config.through_front
+            && let Some(own) = self.interface(flow.interface)
+            && let Some(front) = own.listeners.iter().find(|it| it.transport == flow.transport)
+        {
+            return front.advertise_host.to_string();
+        }
+        flow.local.ip().to_string()
     }
 
     fn flow(

@@ -234,6 +234,15 @@ fn a_queue_or_a_tenant_leaves_the_numbers_of_the_pbx_alone() {
 }
 
 #[test]
+fn the_pbx_of_a_fleet_still_reaches_the_phones_after_a_tenant_is_added() {
+    let mut site = Site::new("fleet", " --country US");
+    site.add("phones");
+    site.add("tenant");
+    let call = ("pbx".to_owned(), "+4989777111".to_owned(), "101".to_owned());
+    assert_eq!(Vec::from_iter(site.play(&[call]).into_values()), ["to phones as 101, 200 OK"]);
+}
+
+#[test]
 fn phones_without_a_pbx_get_a_carrier_with_an_emergency_route_in_any_order() {
     let orders = [["twilio", "tenant", "queue", "bot"], ["bot", "queue", "tenant", "twilio"]];
     let [first, last] = orders.map(|additions| {
