@@ -200,8 +200,7 @@ fn a_bot_and_a_listener_get_their_call_again_after_a_kill_and_after_a_drain() {
         bot
     };
 
-    // The log is ordered: once this later write is committed, so is the call.
-    three.node(killed).join_token();
+    three.node(killed).wait_committed();
     three.kill(killed);
     let second = resumed(1_000);
     let drained = three.survivor(killed);

@@ -111,8 +111,7 @@ fn a_transcoded_call_goes_on_without_a_jump_when_its_node_is_killed() {
     let callee = phone("in", 2, G729, CALLEE_HZ);
     let mut call = Call { caller, callee }.connect();
     call.wait_both_hear();
-    // The log is ordered: once this later write is committed, so is the call.
-    three.node(owner).join_token();
+    three.node(owner).wait_committed();
 
     three.kill(owner);
     let next = three.survivor(owner);

@@ -38,8 +38,7 @@ pub(crate) fn peer_file(name: &str, dir: &Path) -> String {
 /// Kills the node that has the addresses, once its writes so far are committed.
 pub(crate) fn kill_holder(three: &mut Three) -> usize {
     let holder = three.holder();
-    // The log is ordered, and this is a later write.
-    three.node(holder).join_token();
+    three.node(holder).wait_committed();
     three.kill(holder);
     three.survivor(holder)
 }

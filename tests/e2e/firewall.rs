@@ -154,8 +154,7 @@ fn calls_take_the_fast_paths_and_survive_a_kill() {
 
     let mut calls = Calls { plain, caller, callee };
     calls.until_fast(&three, owner);
-    // The log is ordered: once this later write is committed, so are the calls.
-    three.node(owner).join_token();
+    three.node(owner).wait_committed();
     three.kill(owner);
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], 2);

@@ -56,8 +56,7 @@ fn with_keys(config: &str, trunk: &str, keys: &str) -> String {
 /// Kills the node that has the calls, once they are committed. Returns the node that carries `calls` on.
 fn kill_holder(three: &mut Three, calls: u64) -> usize {
     let holder = three.holder();
-    // The log is ordered: once this later write is committed, so are the calls.
-    three.node(holder).join_token();
+    three.node(holder).wait_committed();
     three.kill(holder);
     let survivor = three.survivor(holder);
     three.wait_carried(&[survivor], calls);

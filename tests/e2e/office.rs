@@ -142,8 +142,7 @@ fn blf_is_right_five_seconds_after_its_node_died() {
         let knows = |node: &Node| node.sum("sbc_cluster_items") >= 2.0;
         three.nodes.iter().flatten().all(knows).then_some(())
     });
-    // The log is ordered: once this later write is committed, so is Bob's call.
-    three.node(first).join_token();
+    three.node(first).wait_committed();
 
     let died = Instant::now();
     three.kill(first);

@@ -399,8 +399,7 @@ fn the_leg_whose_address_died_with_its_node_is_reinvited_and_audio_goes_both_way
     // Skips retransmissions of the INVITE, which a slow answer causes.
     hosts.callee.ask("OPTIONS", "sbc", "10.2.0.11", "");
     let mut node = hosts.nodes[owner - 1].take().expect("it runs");
-    // The log is ordered: once this later write is committed, so is the call.
-    node.join_token();
+    node.wait_committed();
     node.proc.signal(Signal::SIGKILL);
     node.proc.wait(LONG);
     hosts.to_callee = hosts.callee.answer(address(CALLEE_RTP), Direction::Both);

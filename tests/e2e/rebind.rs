@@ -34,8 +34,7 @@ fn orphaned(over: Over) -> (Shared, Agent) {
     let mut shared = if over == Over::Tcp { Shared::new(PHONES) } else { Shared::secure(PHONES) };
     let (gone, mut caller) = call(&shared, over);
     let mut first = shared.nodes.remove(0);
-    // The log is ordered: once this later write is committed, so is the call.
-    first.join_token();
+    first.wait_committed();
     first.proc.signal(Signal::SIGKILL);
     first.proc.wait(LONG);
     drop(gone);

@@ -214,8 +214,7 @@ fn survive(failover: &'static str) {
         call(&three.net, &format!("10.1.0.{host}"), &format!("10.2.0.{host}"));
     let dialog = recorder.invite(1).call_id;
     recorder.labels[0].hears(CALLER_HZ);
-    // The log is ordered: once this later write is committed, so is the recorder's dialog.
-    three.node(owner).join_token();
+    three.node(owner).wait_committed();
 
     three.kill(owner);
     let others: Vec<usize> = (1..=3).filter(|number| *number != owner).collect();

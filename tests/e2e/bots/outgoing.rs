@@ -141,8 +141,7 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
         assert!(got == status && reply.to_string().contains(words), "{call}: {got} {reply}");
     }
 
-    // The log is ordered: once this later write is committed, so is the call.
-    three.node(holder).join_token();
+    three.node(holder).wait_committed();
     three.kill(holder);
     let bot = server.next();
     let parameters = json!({

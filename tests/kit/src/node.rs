@@ -189,6 +189,12 @@ impl Node {
         })
     }
 
+    /// Waits until the cluster has committed all that this node has written so far, such as its calls. The log is
+    /// ordered, so it is enough to make one more write and to wait for that.
+    pub fn wait_committed(&self) {
+        self.join_token();
+    }
+
     /// Whether the node relays media in the kernel. If not, records that part of the calling test as
     /// skipped.
     pub fn has_kernel_relay(&self) -> bool {
