@@ -325,7 +325,8 @@ async fn explain(
             // Only the Request-URI is translated.
             caller.clone_into(&mut hop.numbers.from);
         }
-        // The call hides a withheld number from an untrusted trunk only when it writes the INVITE.
+        // Routing leaves a withheld number in From. The B2BUA makes From anonymous later, when it writes the
+        // INVITE for an untrusted trunk, so the explanation has to do the same.
         if hop.numbers.withheld && !hop.trunk.config.trusted {
             "anonymous".clone_into(&mut hop.numbers.from);
         }

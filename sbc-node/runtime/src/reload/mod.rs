@@ -200,7 +200,8 @@ impl Reloader {
         }
         let sections = OperatorDigest::of(&edit.bundle);
         changes.extend(self.commit_edit(edit, author).await?);
-        // The file may hold the next edit already, which then builds on this one.
+        // The operator may have edited the file again meanwhile. Without this note, the next reload would take the
+        // version just committed for a change made elsewhere, and refuse the new edit as a conflict.
         self.update_note(move |running| note(running, sections)).await;
         changes.extend(self.load_file(EditedSections::Ignore).await?);
         Ok(changes)

@@ -41,7 +41,8 @@ impl Unstored {
         enqueue: impl FnOnce() -> bool,
     ) {
         let mut waiting = self.0.lock();
-        // The shard has changed the table already, but the result of an earlier write may have undone that since.
+        // The shard has put these settings into the table already. But if an earlier write to the cluster has finished
+        // since then, it has replaced them with older settings, so they are set again under the lock.
         if let Err(error) = table.set(aor, Some(settings.clone())) {
             tracing::error!(user = aor, %error, "settings of a user are not applied");
         }
