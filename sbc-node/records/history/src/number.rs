@@ -207,7 +207,7 @@ impl PersonalNumber {
         let contacts = record.contacts.iter().map(|contact| &contact.uri);
         let agent = record.queue.iter().flat_map(|queue| &queue.agent);
         let members = record.attempts.iter().flat_map(|attempt| &attempt.member);
-        let others = others.into_iter().flatten().chain(members);
+        let others = others.into_iter().flatten().chain(members).chain(record.asserted_caller());
         let parties = uris.into_iter().chain(others).chain(contacts).chain(agent);
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();

@@ -160,6 +160,9 @@ impl<'a> Record<'a> {
     pub(crate) fn filter_terms(&self) -> BTreeSet<String> {
         let cdr = &self.cdr;
         let mut terms = BTreeSet::from_iter(term::party(Party::Caller, cdr.caller()));
+        if let Some(uri) = cdr.asserted_caller() {
+            terms.extend(term::party(Party::Caller, sbc_files::names::user_part(uri)));
+        }
         terms.extend(term::display_name(text(&cdr.from_name)));
         for number in distinct([cdr.dialled_number(), text(&cdr.called_number)]) {
             terms.extend(term::party(Party::Called, number));

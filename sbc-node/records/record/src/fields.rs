@@ -157,13 +157,15 @@ macro_rules! cdr_fields {
                 /// The trunks of the route that were not tried because they were disabled, full or down; 16 at
                 /// most. Absent if there were none, with the refusal `no-trunk`, and after a takeover.
                 [routing] skipped_trunks: Vec<UnusableTrunk> = IfAny(filled(&cdr.billing.skipped_trunks)),
-                /// The caller's [signatures](stir-shaken.md) and [screening](screening.md). Absent for a call
-                /// without either.
+                /// The caller's asserted number, [signatures](stir-shaken.md) and [screening](screening.md).
+                /// Absent for a call without any.
                 [routing] identity: Option<Identity> = IfAny(cdr.billing.identity.as_ref()),
             }
 
             /// The caller's identity
             Identity(identity in CdrIdentity) {
+                /// The URI in a trusted trunk's P-Asserted-Identity. Absent if `from` has the same number.
+                asserted: Option<String> = IfAny(identity.asserted.as_ref()),
                 /// The result of the verification; `null` if the trunk is not verified.
                 verstat: Option<String> = identity.verstat,
                 /// The signature that came with the call, valid or not.

@@ -100,6 +100,11 @@ impl CallRecord {
         names::user_part(&self.from)
     }
 
+    /// The URI that a trusted trunk has asserted for the caller, if `from` has another number or none.
+    pub fn asserted_caller(&self) -> Option<&String> {
+        self.identity.as_ref()?.asserted.as_ref()
+    }
+
     /// The number that the caller dialled, as its URI spells it.
     pub fn dialled_number(&self) -> &str {
         match self.dialled_number.as_deref() {

@@ -11,6 +11,7 @@ pub(super) fn to_wire(identity: &CdrIdentity) -> wire::CallerIdentity {
         certificate: signature.certificate.to_string(),
     };
     wire::CallerIdentity {
+        asserted: identity.asserted.clone().map(Into::into),
         verstat: identity.verstat.clone().map(Into::into),
         received: identity.received.as_ref().map(signature),
         sent: identity.sent.as_ref().map(signature),
@@ -26,6 +27,7 @@ pub(super) fn from_wire(identity: wire::CallerIdentity) -> Box<CdrIdentity> {
         certificate: signature.certificate.into(),
     };
     Box::new(CdrIdentity {
+        asserted: identity.asserted.map(Into::into),
         verstat: identity.verstat.map(Into::into),
         received: identity.received.map(signature),
         sent: identity.sent.map(signature),
@@ -38,6 +40,7 @@ pub(super) fn from_wire(identity: wire::CallerIdentity) -> Box<CdrIdentity> {
 pub(super) fn example() -> Box<CdrIdentity> {
     let certificate = "https://a.example/sp.pem".into();
     Box::new(CdrIdentity {
+        asserted: Some("tel:+4989555".into()),
         verstat: Some("TN-Validation-Passed".into()),
         received: Some(Signature::default()),
         sent: Some(Signature { attestation: Some('A'), origid: Some("1".into()), certificate }),

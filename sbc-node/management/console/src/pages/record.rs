@@ -80,6 +80,9 @@ pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
     }
     let caller = caller(&record.from, record.from_name.as_deref().unwrap_or_default());
     facts.add("Caller", caller.detail(place(Side::Caller)));
+    if let Some(uri) = record.asserted_caller() {
+        facts.add("Asserted caller", party_link(uri));
+    }
     facts.add("Called", party_link(&record.dialled).detail(place(Side::Callee)));
     facts.add("Route", shown(record.route.as_ref()));
     if record.status != 0 {

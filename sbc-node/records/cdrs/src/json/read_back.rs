@@ -136,7 +136,7 @@ prop_compose! {
         let signature = sbc_core::passport::Signature { attestation: Some('A'), origid: Some(text.as_str().into()), certificate: text.as_str().into() };
         let word = || Some(text.as_str().into());
         let (received, sent) = (Some(signature.clone()), Some(signature));
-        cdr.billing.identity = Some(Box::new(sbc_core::contract::CdrIdentity { verstat: word(), received, sent, rule: word(), action: word() }));
+        cdr.billing.identity = Some(Box::new(sbc_core::contract::CdrIdentity { asserted: word(), verstat: word(), received, sent, rule: word(), action: word() }));
         let contact = |tried: &CdrAttempt| sbc_core::contract::CdrContact { trunk: tried.peer.map(|_| tried.trunk.clone()), uri: text.clone() };
         cdr.billing.contacts = attempts.iter().map(contact).collect();
         cdr.attempts = attempts;

@@ -73,6 +73,16 @@ fn a_call_is_found_by_the_origid_of_either_signature() {
 }
 
 #[test]
+fn an_anonymous_caller_is_found_by_its_asserted_number() {
+    let mut node = mixed_calls();
+    let identity = json!({ "asserted": "tel:+49171555777" });
+    let withheld = json!({ "from": "sip:anonymous@anonymous.invalid", "identity": identity });
+    node.add(&[with(answered("withheld", NOW), withheld)]);
+    assert_eq!(found(&[&node], |r| r.caller = "0171555777".into()), ["withheld"]);
+    assert_eq!(found(&[&node], |r| r.called = "0171555777".into()), [""; 0]);
+}
+
+#[test]
 fn a_caller_is_shown_and_found_by_its_display_name() {
     let mut node = mixed_calls();
     let named = json!({ "from": "sip:%2B49171555@x", "from_name": "Erika Müller-Lang" });

@@ -1,12 +1,18 @@
 //! The lines of a story about the caller's signatures and its screening.
 
+use sbc_files::names;
+
 use crate::record::{Identity, Signature};
 use crate::shown::ShownCall;
 
-/// The signature that came with the call, its verification, and the screening rule.
+/// The asserted caller, the signature that came with the call, its verification, and the screening rule.
 pub(super) fn arrival(record: &ShownCall) -> Vec<String> {
     let Some(identity) = &record.identity else { return Vec::new() };
     let mut lines = Vec::new();
+    if let Some(uri) = &identity.asserted {
+        let number = names::readable(names::user_part(uri));
+        lines.push(format!("Its trunk asserted the caller {number}."));
+    }
     if let Some(signature) = &identity.received {
         lines.push(format!("It came with a signature: {}.", claims(signature)));
     }
@@ -62,10 +68,11 @@ mod tests {
         let ours = json!({ "attestation": "B", "origid": "2", "certificate": "https://b.example" });
         let call = |sent| -> ShownCall {
             let verstat = "TN-Validation-Passed";
-            let identity = json!({ "verstat": verstat, "received": theirs, "sent": sent, "rule": "own", "action": "replace" });
+            let identity = json!({ "asserted": "tel:+4989555", "verstat": verstat, "received": theirs, "sent": sent, "rule": "own", "action": "replace" });
             read(&json!({ "call": "1", "identity": identity })).into()
         };
         let lines = [
+            "Its trunk asserted the caller +4989555.",
             "It came with a signature: attestation A, origid 1, certificate https://a.example.",
             "The result of the verification was TN-Validation-Passed.",
             "Screening rule own replaced the caller's number.",

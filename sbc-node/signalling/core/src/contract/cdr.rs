@@ -273,6 +273,8 @@ pub struct CdrContact {
 /// The facts about the caller's number: its signatures, and the screening rule that has fitted it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CdrIdentity {
+    /// The URI that a trusted trunk has asserted for the caller, if From names somebody else or nobody.
+    pub asserted: Option<Box<str>>,
     /// `None` if the SBC does not verify the calls of the trunk.
     pub verstat: Option<Box<str>>,
     pub received: Option<Signature>,
@@ -333,7 +335,7 @@ pub struct Billing {
     pub sms: Option<Box<CdrText>>,
     /// `None` unless a trunk of the call has sent or got a P-Charging-Vector.
     pub vector: Option<Arc<ChargingVector>>,
-    /// `None` unless the call was verified, signed or screened.
+    /// `None` unless the call was verified, signed or screened, or has an asserted caller.
     pub identity: Option<Box<CdrIdentity>>,
 }
 

@@ -20,19 +20,21 @@ use crate::b2bua::in_dialog::transfer::{confirm, write_hand_over};
 use crate::b2bua::inbound::emergency::may_begin_call;
 use crate::b2bua::inbound::permission;
 use crate::b2bua::message::reason::{EndHeaders, cause};
-use crate::b2bua::message::{body, numbers};
+use crate::b2bua::message::{body, identity, numbers};
 use crate::b2bua::offer_answer::transfer::{connect, with_own_keys};
 use crate::b2bua::restore::stream_records;
 use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::b2bua::view::CallViews;
 use crate::contract::{
-    Billing, DialogName, EndCause, EndedBy, Input, LegHistory, Record, Replaced, ReplicatedEnd,
+    Billing, CdrIdentity, DialogName, EndCause, EndedBy, Input, LegHistory, Record, Replaced, ReplicatedEnd,
     ReplicatedStreamSide,
 };
 use crate::dialog::Dialog;
 use crate::media::Side;
 use crate::routing::{Field, Plan, called};
+use crate::sip::value::FromValue;
+use crate::sip::{Message, NameAddr};
 
 /// The time between the CANCEL of a call that rings and the new call to the same phones. A phone with
 /// one line is busy until it has ended the first.
@@ -409,6 +411,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Box<Call> {
         user: owner.payer().map(Into::into),
         transfer_of: Some(by.id),
         queue,
+        identity: withheld_caller(&invite, &leg),
         ..Billing::default()
     };
     let facts = Facts::new(cx.unix_ms(), dialled.clone(), billing);
@@ -436,4 +439,14 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Box<Call> {
     let mut call = Call::new(key, hint, Phase::Setup(setup), a, facts);
     call.party_joined(Side::A, ConnectedIdentity::of(&named));
     call
+}
+
+/// The number of a transferee whose own From is anonymous, for the CDR of the call to the target.
+fn withheld_caller(invite: &Message, transferee: &Leg) -> Option<Box<CdrIdentity>> {
+    let from = NameAddr::from_value(&transferee.dialog.remote).ok()?;
+    if !identity::is_nobody(&from) {
+        return None;
+    }
+    let asserted = identity::asserted_for_cdr(&invite.from().ok()?, &from)?;
+    Some(Box::new(CdrIdentity { asserted: Some(asserted), ..CdrIdentity::default() }))
 }

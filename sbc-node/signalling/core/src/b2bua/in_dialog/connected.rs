@@ -6,7 +6,7 @@ use crate::b2bua::call::{Leg, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::message::identity::{self, asserted};
+use crate::b2bua::message::identity::{self, asserted, asserted_name};
 use crate::b2bua::message::numbers::translated;
 use crate::b2bua::message::wire;
 use crate::b2bua::parts::Parties;
@@ -17,12 +17,6 @@ use crate::routing::Field;
 use crate::sip::value::FromValue;
 use crate::sip::{self, Builder, HeaderName, Limits, List, Message, Method, NameAddr, escape_user};
 use crate::user_id::UserId;
-
-/// The first identity that a message asserts.
-fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
-    let names = [HeaderName::PAssertedIdentity, HeaderName::RemotePartyId];
-    names.into_iter().find_map(|name| message.first::<NameAddr<'_>>(name).ok().flatten())
-}
 
 impl Parties<'_> {
     /// Reads the identity in an in-dialog request and changes our From towards the other side to

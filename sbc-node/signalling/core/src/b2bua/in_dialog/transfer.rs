@@ -192,7 +192,7 @@ impl Bridge<'_> {
     ) -> Option<Box<Begin>> {
         let transferor = self.leg(side)?;
         let transferee = self.leg(side.other())?;
-        let from = self.transferee_name(side)?;
+        let from = self.withheld_name(side.other()).or_else(|| self.transferee_name(side))?;
         let target = referral.target(cx, &transferor.trunk, uri);
         let refer = Some((&pending.request, uri));
         let invite = self.referred_invite(cx, side, &from, refer, target, forwards)?;
@@ -217,7 +217,17 @@ impl Bridge<'_> {
         }))
     }
 
-    /// The From for the target of a transfer by `side`.
+    /// The real name of a side that withholds it. The INVITE to a transfer target has it in From, together
+    /// with Privacy. Routing then hides, asserts and signs it as in a direct call of that side.
+    fn withheld_name(&self, side: Side) -> Option<String> {
+        let call = self.view();
+        if !call.is_private(side) {
+            return None;
+        }
+        call.leg(side)?.withheld_name(call.identity(side))
+    }
+
+    /// The name by which the transferor on `side` knows the transferee.
     fn transferee_name(&self, side: Side) -> Option<String> {
         let transferor = self.leg(side)?;
         // The transferor's dialog still has the former name, unless it accepts another From.
@@ -420,7 +430,7 @@ impl Bridge<'_> {
             |uri: &UriRef<'_>| matches!(uri.scheme(), Scheme::Sip | Scheme::Sips | Scheme::Tel);
         let target = UriRef::parse(&uri).ok().filter(is_phone).ok_or(Obstacle::Target)?;
         let by = stays.other();
-        let from = leg.presented_name();
+        let from = self.withheld_name(stays).unwrap_or_else(|| leg.presented_name().into_owned());
         let invite = self.referred_invite(cx, by, &from, None, target, MAX_FORWARDS);
         let interface = leg.hop.interface;
         let peer = leg.hop.target;

@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use sbc_sip::lines::position2;
 
+use super::numbers::translated_uri;
 use crate::b2bua::call::{ConnectedIdentity, Leg};
 use crate::b2bua::env::{Cx, Sender};
 use crate::contract::ScreenedAs;
 use crate::net::Flow;
+use crate::redact;
 use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
-use crate::routing::TrunkConfig;
+use crate::routing::{Field, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, bare_user, escape_user, unescaped};
+use crate::sip::{HeaderName, List, Message, NameAddr, bare_user, escape_user, unescaped};
 use crate::user_id::UserId;
 
 /// The From of a caller that withholds its name (RFC 3323 §4.1.1.3).
@@ -73,6 +75,25 @@ impl Leg {
         }
     }
 
+    /// The peer's number that routing may assert although the peer withholds it. `identity` is what
+    /// the peer has announced. `None` unless its trunk is in the trust domain (RFC 3325 §5); the number of
+    /// a registered user follows from its account.
+    pub(crate) fn withheld_name(&self, identity: &ConnectedIdentity) -> Option<String> {
+        let config = &self.trunk.config;
+        if !config.trusted || config.users {
+            return None;
+        }
+        if self.screened_as.is_some() {
+            return Some(self.presented_name().into_owned());
+        }
+        if let Some(asserted) = identity.asserted.as_deref().and_then(first_asserted) {
+            let uri = asserted.uri().ok()?;
+            let translated = translated_uri(uri, Field::Pai, [&config.translate_in, &[]]);
+            return Some(format!("<{}>", translated.as_deref().unwrap_or(uri.as_str())));
+        }
+        Some(identity.from.as_deref().unwrap_or(&self.dialog.remote).to_owned())
+    }
+
     /// `None` for an anonymous caller, which stays anonymous.
     fn replaced_name(&self) -> Option<String> {
         let name = NameAddr::from_value(&self.dialog.remote).ok().filter(|it| !is_nobody(it))?;
@@ -100,6 +121,27 @@ pub(crate) fn asserted(message: &Message) -> Option<Box<str>> {
         text.push('\n');
     }
     Some(text.into())
+}
+
+/// The first name in the result of [`asserted`].
+fn first_asserted(lines: &str) -> Option<NameAddr<'_>> {
+    NameAddr::from_value(List::new(lines.lines().next()?).next()?).ok()
+}
+
+/// The first name that a message asserts, by P-Asserted-Identity or else by Remote-Party-ID.
+pub(crate) fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
+    let names = [HeaderName::PAssertedIdentity, HeaderName::RemotePartyId];
+    names.into_iter().find_map(|name| message.first::<NameAddr<'_>>(name).ok().flatten())
+}
+
+/// The URI of the asserted `name` for a CDR; `None` if the CDR's `from` has the same user already.
+pub(crate) fn asserted_for_cdr(name: &NameAddr<'_>, from: &NameAddr<'_>) -> Option<Box<str>> {
+    let user = name.uri().ok()?.user()?;
+    let is_in_from = from.uri().is_ok_and(|uri| uri.user() == Some(user));
+    if is_in_from || is_nobody(name) {
+        return None;
+    }
+    Some(redact::uri(name.uri_str).into())
 }
 
 impl Sender {

@@ -162,13 +162,16 @@ impl Candidate {
     /// The facts about the caller's number for the CDR, if there are any.
     pub(super) fn cdr_identity(&self) -> Option<Box<CdrIdentity>> {
         let verified = self.findings.identity.as_ref();
+        let asserted = self.asserted_caller();
         if verified.is_none()
+            && asserted.is_none()
             && self.screened_by.is_none()
             && !self.received.has(HeaderName::Identity)
         {
             return None;
         }
         let identity = CdrIdentity {
+            asserted,
             verstat: verified.map(|verified| verified.verstat.into()),
             received: Signature::of_caller(self.received.lines(HeaderName::Identity)),
             sent: None,
@@ -176,5 +179,14 @@ impl Candidate {
             action: self.screened_by.as_ref().map(|(_, action)| Box::from(*action)),
         };
         (identity != CdrIdentity::default()).then(|| Box::new(identity))
+    }
+
+    fn asserted_caller(&self) -> Option<Box<str>> {
+        // RFC 3325 §5: only a trusted peer asserts identities.
+        if !self.sender.trunk.config.trusted {
+            return None;
+        }
+        let name = identity::asserted_name(&self.received)?;
+        identity::asserted_for_cdr(&name, &self.received.from().ok()?)
     }
 }

@@ -137,4 +137,5 @@ mod users;
 mod video;
 mod visits;
 mod wire_form;
+mod withheld_callers;
 mod world;
