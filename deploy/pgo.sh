@@ -71,12 +71,12 @@ RUSTFLAGS="-Cprofile-use=$profile" cargo build --profile dist --target "$host" -
 # The compiler does not report a profile whose functions have other names than this build's.
 if tool=$(merger); then
     known=$(LC_ALL=C comm -12 \
-        <("$tool" show --all-functions "$profile" | sed -n 's/^  \(_[^:]*sbc_core[^:]*\):$/\1/p' | LC_ALL=C sort -u) \
+        <("$tool" show --all-functions "$profile" | sed -n 's/^  \(_[^:]*sbc_b2bua[^:]*\):$/\1/p' | LC_ALL=C sort -u) \
         <(nm "$out/shipped/$host/dist/sbc-node" | awk '{ print $NF }' | LC_ALL=C sort -u) | wc -l)
     if [ "$known" = 0 ]; then
-        echo "pgo: the profile belongs to another build: it has no function of this sbc-core" >&2
+        echo "pgo: the profile belongs to another build: it has no function of this sbc-b2bua" >&2
         exit 1
     fi
-    echo "pgo: the profile has $known functions of sbc-core"
+    echo "pgo: the profile has $known functions of sbc-b2bua"
 fi
 install "$out/shipped/$host/dist"

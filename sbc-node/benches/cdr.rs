@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use nix::time::{ClockId, clock_gettime};
 use sbc_cdrs::json;
 use sbc_cdrs::writer::{CdrWriter, Settings};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Billing, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Written};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{Billing, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Written};
 
 #[path = "../src/global_allocator.rs"]
 mod global_allocator;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-use sbc_core::routing::{Price, Rate, RateTable, RouteQuery, Routing, Table};
-use sbc_core::stir::{Attestation, Statement};
+use sbc_contract::routing::{Price, Rate, RateTable, RouteQuery, Routing, Table};
+use sbc_contract::stir::{Attestation, Statement};
 use sbc_policy::stir::{Key, KeyConfig};
 
 const PREFIXES: u32 = 10_000_000;

@@ -1,4 +1,4 @@
-//! Implements `sbc_core::media::Anchor` with the `media-anchor` crate: one adapter per shard.
+//! Implements `sbc_contract::media::Anchor` with the `media-anchor` crate: one adapter per shard.
 //!
 //! It keeps what the relay cannot take yet, and translates counters.
 
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
-use sbc_core::contract::{Input, MediaReport, RecordedFile};
-use sbc_core::media::{
+use sbc_contract::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, MsrpStream, MsrpTerms, Processing,
     Protection, ProvedHosts, Remote, Side, SideSpec, SideStats, SourceCheckpoint, StreamKind,
     StreamStats, Taken, Tally,
 };
+use sbc_contract::{Input, MediaReport, RecordedFile};
 #[cfg(test)]
-use sbc_core::{media::Latch, net::InterfaceId};
+use sbc_contract::{media::Latch, net::InterfaceId};
 use sbc_runtime::ports::Ports;
 
 /// Events that may wait for a shard.
@@ -350,7 +350,7 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
 }
 
 #[cfg(test)]
-#[path = "../signalling/core/src/media/contract.rs"]
+#[path = "../signalling/contract/src/media/contract.rs"]
 mod contract;
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use sbc_admin as admin;
 use sbc_config::{ConsoleConfig, OidcConfig};
 use sbc_console::{OwnCell, Role, Settings, Shortfall, SingleSignOn, UnauditedChange, oidc};
-use sbc_core::fleet;
+use sbc_contract::fleet;
 use sbc_files::time::unix_ms;
 use sbc_files::tls;
 use sbc_runtime::Context;

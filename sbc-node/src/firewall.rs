@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use sbc_config::Config;
-use sbc_core::net::Transport;
+use sbc_contract::net::Transport;
 
 /// The arguments of the command.
 #[derive(clap::Args)]

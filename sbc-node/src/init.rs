@@ -15,7 +15,7 @@ use sbc_config::country::Country;
 use sbc_config::template::{
     CELL, FLEET_FILE, File, Kind, Own, Question, TEMPLATES, Template, WITNESS, fleet_shared_part,
 };
-use sbc_core::digest::Algorithm;
+use sbc_contract::digest::Algorithm;
 use sbc_files::replace::{Access, replace_file};
 
 /// Symbols of passwords that people type into phones: none that looks like another one.

@@ -198,7 +198,7 @@ fn check(file: &std::path::Path) -> ExitCode {
         Ok(config) if config.mistakes.is_empty() => {
             let mut listeners = config.interfaces.iter().flat_map(|it| &it.listeners);
             // The file may be meant for another machine.
-            if listeners.any(|it| it.transport == sbc_core::net::Transport::Sctp)
+            if listeners.any(|it| it.transport == sbc_contract::net::Transport::Sctp)
                 && let Err(error) = sbc_edge::transport::sctp::check()
             {
                 eprintln!("{}: warning: {error}", file.display());

@@ -29,7 +29,7 @@ mkdir -p target
 : >"$SBC_TEST_TIMES"
 
 # These tests run on virtual time or read files. They keep a core busy, and no delay can fail them.
-computing='package(sbc-core) | package(sbc-routing) | package(sbc-sip) | package(sbc-simulation)
+computing='package(/^sbc-(sip|routing|transaction|presence|contract|proxy|b2bua|core|simulation)$/)
     | package(sbc-prepaid) | (package(sbc-cluster) & test(sim::)) | binary_id(sbc-tests::tidy)'
 # No other test in real time may run beside one of these, or both miss their time limits.
 # Nodes in containers share the processor time of one control group, however many other processes compete with them.
@@ -41,7 +41,7 @@ alone='package(sbc-tests) & ((binary(deploy) & test(/^compose::|three_containers
 build() {
     local tests programs=(--workspace --bins)
     case $profile:$part in
-    check:*) tests=(--tests --package=sbc-{core,routing,sip,config,lines,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
+    check:*) tests=(--tests --package=sbc-{core,b2bua,contract,transaction,routing,sip,config,lines,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
     *:) tests=(--workspace --tests) programs+=(--lib --tests) ;;
     *:e2e | *:deploy) tests=(--workspace --test "$part") programs+=(--test "$part") ;;
     *:tidy) tests=(--workspace --test tidy) programs=() ;;

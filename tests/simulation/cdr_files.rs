@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use serde_json::Value;
 
 use crate::clock::{self, ms, now};

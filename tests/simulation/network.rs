@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use sbc_core::net::InterfaceId;
+use sbc_contract::net::InterfaceId;
 
 // The configuration numbers interfaces in the order of their names.
 pub(crate) const INSIDE: InterfaceId = InterfaceId(0);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sbc_core::net::InterfaceId;
+use sbc_contract::net::InterfaceId;
 
 use crate::changes::{self, Action};
 use crate::clock::{Dice, ms};

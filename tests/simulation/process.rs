@@ -10,7 +10,7 @@ use sbc_cluster::simulated::{Member, Packet, Volume};
 use sbc_cluster::{Admission, Handle, NodeId, NodeState};
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, documents};
-use sbc_core::contract::ReplicatedCall;
+use sbc_contract::ReplicatedCall;
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::queue::mailbox_with;
 use sbc_edge::shard::shards::Shards as ShardHandles;
@@ -270,7 +270,7 @@ impl Process {
         self.prepaid = node.find();
     }
 
-    fn core_config(&self, config: &Config) -> Arc<sbc_core::contract::Config> {
+    fn core_config(&self, config: &Config) -> Arc<sbc_contract::Config> {
         let keys = replication::keys(self.handle()).expect("the tables have the secret");
         Arc::new(core_config(config, self.shards.config(), &keys, Made::default()).expect("a core"))
     }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use sbc_core::media::fake::{FakeAnchor, Port};
+use sbc_contract::media::fake::{FakeAnchor, Port};
 
 use crate::network::{INTERNAL, fixed, floating};
 use crate::plan::Bug;

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_sockets::Events;
-use sbc_core::b2bua::CallSummary;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{self, Config, Input};
-use sbc_core::media::fake::FakeAnchor;
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::{self as contract, CallSummary, Config, DynCore, Input};
 use sbc_core::shard::Core;
 use sbc_edge::shard;
 use sbc_edge::shard::command::Command;
@@ -27,8 +26,8 @@ use crate::sockets;
 
 /// The parts of a node that its shards use.
 pub(crate) struct Parts {
-    pub(crate) handles: Vec<Handle<Core>>,
-    pub(crate) mailboxes: Vec<Mailbox<Core>>,
+    pub(crate) handles: Vec<Handle<DynCore>>,
+    pub(crate) mailboxes: Vec<Mailbox<DynCore>>,
     pub(crate) relay: Relay,
     pub(crate) dice: Dice,
 }
@@ -42,7 +41,7 @@ pub(crate) struct Shards {
 }
 
 struct Loop {
-    shard: Shard<Core>,
+    shard: Shard<DynCore>,
     poller: i32,
     /// The time at which its wait ends without an event.
     due: Duration,
@@ -70,7 +69,7 @@ impl Shards {
             machine.set_place(place, count);
             let shard = Shard::new(run::Parts {
                 index,
-                machine,
+                machine: Box::new(machine) as DynCore,
                 anchor: Box::new(relay.anchor(index)),
                 node: Box::new(
                     ShardNodeHandle::new(node, index, MediaEvents::none()).expect("ports"),

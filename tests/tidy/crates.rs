@@ -6,41 +6,27 @@ use std::path::{Path, PathBuf};
 use super::dependencies::packages;
 use super::report;
 
-/// The crates that may depend on the core. A change to a call rebuilds each of them, so a crate that
-/// needs only secrets, users or routes takes `sbc-base` or `sbc-routing`.
-const ABOVE_THE_CORE: &[&str] = &[
-    "sbc-admin",
-    "sbc-bot-subsystem",
-    "sbc-cdrs",
-    "sbc-config",
-    "sbc-edge",
-    "sbc-guardian",
-    "sbc-health",
-    "sbc-import",
-    "sbc-msrp",
-    "sbc-node",
-    "sbc-policy",
-    "sbc-prepaid",
-    "sbc-rehearsal",
-    "sbc-runtime",
-    "sbc-sms",
-    "sbc-store",
-    "sbc-xcap",
-    "sbc-xmpp",
-];
+/// The crates that may depend on the B2BUA. A change to a call rebuilds each of them, so a crate that
+/// only drives or queries a shard takes `sbc-contract`.
+const ABOVE_THE_B2BUA: &[&str] = &["sbc-core", "sbc-node", "sbc-rehearsal"];
 
 /// The core and all crates that it may depend on. None of them gives it a socket, a clock or a file.
 const WITHOUT_IO: &[&str] = &[
     "media-crypto",
     "media-types",
+    "sbc-b2bua",
     "sbc-base",
     "sbc-bot-types",
     "sbc-cdr-words",
+    "sbc-contract",
     "sbc-core",
     "sbc-line-types",
+    "sbc-presence",
+    "sbc-proxy",
     "sbc-queue-types",
     "sbc-routing",
     "sbc-sip",
+    "sbc-transaction",
 ];
 
 pub(super) struct Crate {
@@ -82,11 +68,11 @@ fn below<'c>(crates: &'c BTreeMap<String, Crate>, name: &str) -> BTreeSet<&'c st
     found
 }
 
-/// The longest chain from the core up to `name`; empty if `name` does not depend on the core.
+/// The longest chain from the contract up to `name`; empty if `name` does not depend on the contract.
 fn chain<'c>(crates: &'c BTreeMap<String, Crate>, name: &'c str) -> Vec<&'c str> {
     let chains = crates[name].dependencies.iter().map(|lower| chain(crates, lower));
     let mut longest = chains.max_by_key(Vec::len).unwrap_or_default();
-    if name == "sbc-core" || !longest.is_empty() {
+    if name == "sbc-contract" || !longest.is_empty() {
         longest.push(name);
     }
     longest
@@ -111,15 +97,22 @@ pub(super) fn table() -> String {
 #[test]
 fn a_change_to_a_call_rebuilds_only_the_crates_that_run_calls() {
     let crates = shipped();
-    let above = crates.keys().filter(|name| below(&crates, name).contains("sbc-core"));
-    assert_eq!(above.collect::<Vec<_>>(), ABOVE_THE_CORE);
+    let above = crates.keys().filter(|name| below(&crates, name).contains("sbc-b2bua"));
+    assert_eq!(above.collect::<Vec<_>>(), ABOVE_THE_B2BUA);
+}
+
+#[test]
+fn the_proxy_and_the_b2bua_do_not_depend_on_each_other() {
+    let crates = shipped();
+    assert!(!below(&crates, "sbc-proxy").contains("sbc-b2bua"));
+    assert!(!below(&crates, "sbc-b2bua").contains("sbc-proxy"));
 }
 
 /// The crates of a chain are compiled one after the other, however many cores the machine has.
 #[test]
-fn a_change_of_the_core_rebuilds_at_most_seven_crates_in_turn() {
+fn a_change_of_the_contract_rebuilds_at_most_seven_crates_in_turn() {
     let crates = shipped();
-    let chains = ABOVE_THE_CORE.iter().map(|name| chain(&crates, name));
+    let chains = crates.keys().map(|name| chain(&crates, name));
     let too_long = chains.filter(|chain| chain.len() > 7);
     report(&too_long.map(|chain| chain.join(" → ")).collect::<Vec<_>>());
 }

@@ -1,10 +1,12 @@
-//! Keeps `b2bua` in layers by its method calls, and apart from the proxy.
+//! Keeps `b2bua` in layers by its method calls.
 //!
 //! Imports alone do not show the layers: any file can call a method that another one adds to a type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{files, is_test, module, read, report};
+
+const SOURCES: &str = "sbc-node/signalling/b2bua/src";
 
 /// An `impl` block without a trait, or the code between two of them.
 struct Block<'a> {
@@ -14,16 +16,16 @@ struct Block<'a> {
 
 /// The shipped code of each file of `b2bua`, by its path below that folder.
 fn sources() -> BTreeMap<String, String> {
-    let folder = sbc_tests::root().join("sbc-node/signalling/core/src/b2bua");
+    let folder = sbc_tests::root().join(SOURCES);
     let all = files("rs");
     let below = all.iter().filter_map(|path| Some((path.strip_prefix(&folder).ok()?, path)));
     let shipped = below.filter(|(name, _)| !is_test(name));
     shipped.map(|(name, path)| (name.display().to_string(), module::code(&read(path)))).collect()
 }
 
-/// The row of each module in the table of `b2bua/mod.rs`, counted from the top.
+/// The row of each module in the table of `b2bua/src/lib.rs`, counted from the top.
 fn rows() -> BTreeMap<String, usize> {
-    let text = read(&sbc_tests::root().join("sbc-node/signalling/core/src/b2bua/mod.rs"));
+    let text = read(&sbc_tests::root().join(SOURCES).join("lib.rs"));
     let mut rows = BTreeMap::new();
     for (row, line) in text.lines().filter(|line| line.starts_with("//! | `")).enumerate() {
         let names = line.split('|').nth(1).unwrap_or("").split('`').skip(1).step_by(2);
@@ -132,12 +134,13 @@ fn b2bua_calls_only_the_layers_below() {
     let shipped = files("rs").into_iter().filter(|path| !is_test(path));
     let all_code: Vec<String> = shipped.map(|path| module::code(&read(&path))).collect();
     let found = upward_calls(&sources, &rows, &all_code);
-    let upward = found.iter().map(|call| format!("{call}: calls a higher layer of b2bua/mod.rs"));
+    let upward =
+        found.iter().map(|call| format!("{call}: calls a higher layer of b2bua/src/lib.rs"));
     let mut bad: Vec<String> = upward.collect();
-    let imports = module::imports(&sbc_tests::root().join("sbc-node/signalling/core/src"), "b2bua");
+    let imports = module::imports(&sbc_tests::root().join(SOURCES), "");
     for (layer, imported) in &imports {
         let Some(row) = rows.get(layer) else {
-            bad.push(format!("{layer}: missing in the table of b2bua/mod.rs"));
+            bad.push(format!("{layer}: missing in the table of b2bua/src/lib.rs"));
             continue;
         };
         let higher = imported.iter().filter(|other| rows.get(*other).is_some_and(|at| at < row));
@@ -178,16 +181,4 @@ fn an_upward_call_is_found_by_its_receiver_or_its_name() {
     let found: Vec<_> = upward_calls(&sources, &rows(0, 1), &all_code).into_iter().collect();
     assert_eq!(found, ["low: Dialer::bye", "low: Dialer::end", "low: Dialer::hang_up"]);
     assert_eq!(upward_calls(&sources, &rows(1, 0), &all_code), BTreeSet::new());
-}
-
-#[test]
-fn the_proxy_and_the_b2bua_know_nothing_of_each_other() {
-    let imports = module::imports(&sbc_tests::root().join("sbc-node/signalling/core/src"), "");
-    let mut bad = Vec::new();
-    for (one, other) in [("proxy", "b2bua"), ("b2bua", "proxy")] {
-        if imports.get(one).is_none_or(|imported| imported.contains(other)) {
-            bad.push(format!("{one}: imports {other}; only `shard` may know both"));
-        }
-    }
-    report(&bad);
 }

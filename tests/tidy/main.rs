@@ -145,8 +145,9 @@ fn the_core_has_no_clock_no_socket_no_runtime() {
         "std::thread",
     ];
     let mut bad = Vec::new();
-    let crates = ["core", "routing", "sip"]
-        .map(|name| sbc_tests::root().join(format!("sbc-node/signalling/{name}/src")));
+    let crates =
+        ["b2bua", "contract", "core", "presence", "proxy", "routing", "sip", "transaction"]
+            .map(|name| sbc_tests::root().join(format!("sbc-node/signalling/{name}/src")));
     for path in files("rs").iter().filter(|p| crates.iter().any(|folder| p.starts_with(folder))) {
         let text = read(path);
         if is_test(path) {
@@ -181,27 +182,26 @@ const WITH_CYCLES: &[&str] = &[
 fn modules_import_only_what_lies_below_them() {
     let root = sbc_tests::root();
     let mut crates = crates::shipped();
-    let core = crates["sbc-core"].folder.clone();
+    let b2bua = crates["sbc-b2bua"].folder.clone();
     crates.retain(|name, _| !WITH_CYCLES.contains(&name.as_str()));
     let mut places: Vec<_> = crates.into_values().map(|own| (own.folder, "")).collect();
     places.extend(
         [
-            "b2bua",
-            "b2bua/call",
-            "b2bua/calls",
-            "b2bua/offer_answer",
-            "b2bua/env",
-            "b2bua/in_dialog",
-            "b2bua/inbound",
-            "b2bua/message",
-            "b2bua/outside",
-            "b2bua/recording",
-            "b2bua/served",
-            "b2bua/setup",
-            "b2bua/takeover",
-            "b2bua/waiting",
+            "call",
+            "calls",
+            "offer_answer",
+            "env",
+            "in_dialog",
+            "inbound",
+            "message",
+            "outside",
+            "recording",
+            "served",
+            "setup",
+            "takeover",
+            "waiting",
         ]
-        .map(|folder| (core.clone(), folder)),
+        .map(|folder| (b2bua.clone(), folder)),
     );
     let mut bad = Vec::new();
     for (name, folder) in places {

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{files, is_test, read, shipped};
 
 /// For each module of a crate, the other ones that its shipped code names. With `folder`, the modules of that
-/// folder instead: `b2bua` or `b2bua/setup`.
+/// folder instead: `setup`, for example.
 pub(super) fn imports(sources: &Path, folder: &str) -> BTreeMap<String, BTreeSet<String>> {
     let place = sources.join(folder);
     let all = files("rs");

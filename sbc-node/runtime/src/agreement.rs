@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sbc_base::alarm::Alarm;
 use sbc_base::supervisor::supervised;
-use sbc_core::routing::Table;
+use sbc_contract::routing::Table;
 use sbc_health::drift::{Digests, Drift, Report};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::member_client::MemberClient;

@@ -12,7 +12,7 @@ use sbc_base::metrics::{Sample, samples};
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::{NodeId, NodeState};
-use sbc_core::routing::{PeerHealth, RegistrationState, Trunk, TrunkStatus};
+use sbc_contract::routing::{PeerHealth, RegistrationState, Trunk, TrunkStatus};
 use sbc_edge::resolve::unresolved::Unresolved;
 use sbc_health::log::LoggedAlarm;
 
@@ -240,7 +240,7 @@ fn awaits_probes(trunk: &TrunkStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::routing::Peer;
+    use sbc_contract::routing::Peer;
 
     use super::*;
 

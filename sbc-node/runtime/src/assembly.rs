@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use sbc_base::metrics::Source;
 use sbc_base::supervisor::supervised;
 use sbc_config::Config;
-use sbc_core::contract::Event;
+use sbc_contract::Event;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::{CallMetrics, Metrics};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use sbc_base::printable;
-use sbc_core::redact;
+use sbc_contract::redact;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;

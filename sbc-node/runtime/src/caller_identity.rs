@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::supervised;
-use sbc_core::routing::{Table, Trunk};
+use sbc_contract::routing::{Table, Trunk};
 use sbc_policy::screening_lists::LISTS;
 
 use crate::component::Component;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::writer::CdrSink;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_edge::shard::shards::Shards;
 use sbc_proto::admin::v1::PastCallRequest;
 use sbc_proto::record::v1 as wire;

@@ -44,6 +44,7 @@ use crate::monitor::Monitor;
 use crate::queues::Queues;
 use crate::recordings::Recordings;
 use crate::reload::Reloader;
+use crate::replay::Replayer;
 use crate::replication::Replication;
 use crate::route_check::RouteCheck;
 use crate::switches::Switches;
@@ -103,6 +104,7 @@ pub struct Context {
     pub bots: Option<Arc<dyn BotGateway>>,
     /// `None` in a build without SMS.
     pub texts: Option<Arc<dyn WaitingTexts>>,
+    pub replayer: Replayer,
     pub queues: Arc<Queues>,
     pub metrics: Metrics,
     pub call_metrics: Arc<CallMetrics>,
@@ -148,6 +150,7 @@ impl Context {
             border: node.get()?,
             bots: node.find(),
             texts: node.find(),
+            replayer: node.get()?,
             queues: node.get()?,
             running: node.get()?,
             call_metrics: node.get()?,

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sbc_cluster::Handle;
-use sbc_core::contract::{ComponentOrder, Input, WallClock};
-use sbc_core::shard::Core;
+use sbc_contract::{ComponentOrder, DynCore, Input, WallClock};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_files::time::{offset_ms, unix_ms};
@@ -90,7 +89,7 @@ pub struct Driver {
     pub feed: Feed,
     shards: Arc<Shards>,
     /// By shard.
-    backlogs: Vec<VecDeque<Command<Core>>>,
+    backlogs: Vec<VecDeque<Command<DynCore>>>,
 }
 
 impl Driver {
@@ -173,12 +172,12 @@ impl Driver {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::call_id::CallId;
+    use sbc_contract::call_id::CallId;
     use sbc_edge::shard::queue::{Mailbox, mailbox_with};
 
     use super::*;
 
-    fn next_call(mailbox: &Mailbox<Core>) -> Option<u64> {
+    fn next_call(mailbox: &Mailbox<DynCore>) -> Option<u64> {
         let Command::Input(Input::Order(order)) = mailbox.next_command()? else { panic!() };
         let ComponentOrder::NoCredit(CallId(call)) = *order else { panic!() };
         Some(call)

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use arc_swap::{ArcSwap, Guard};
 use sbc_config::{Config, Keys};
-use sbc_core::contract::Input;
-use sbc_core::net::{Interface, InterfaceId};
+use sbc_contract::Input;
+use sbc_contract::net::{Interface, InterfaceId};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::listen::Opened;
 use sbc_edge::shard::shards::Shards;
@@ -22,7 +22,7 @@ pub struct Running {
     pub loaded_ms: u64,
     pub config: Config,
     /// The configuration of the shards.
-    pub core: Arc<sbc_core::contract::Config>,
+    pub core: Arc<sbc_contract::Config>,
     /// These keys never change while the node runs.
     pub keys: Keys,
     /// Interfaces with listeners that are only open for existing calls.
@@ -103,7 +103,7 @@ impl InForce {
     /// read from the new sockets.
     pub(crate) async fn give(
         &self,
-        core: &Arc<sbc_core::contract::Config>,
+        core: &Arc<sbc_contract::Config>,
         mut opened: Vec<Vec<Opened>>,
     ) {
         let interfaces: Arc<[Interface]> = Arc::from(core.interfaces.clone());

@@ -30,7 +30,10 @@ pub fn relay(node: &mut Assembly) -> anyhow::Result<()> {
     let anchor: Arc<MediaAnchor> = node.add(anchor);
     let running: Arc<InForce> = node.get()?;
     let cluster = Replication::for_components(node);
-    node.on_start(move || standby::spawn(&running, cluster.as_deref(), &anchor, standby));
+    let orders_of: standby::StandbyOrders = node.get()?;
+    node.on_start(move || {
+        standby::spawn(&running, cluster.as_deref(), &anchor, standby, orders_of)
+    });
     Ok(())
 }
 

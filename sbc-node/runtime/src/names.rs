@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use hashbrown::HashSet;
 use sbc_config::Config;
 use sbc_config::route_check::{Findings, check_new_users};
-use sbc_core::names::{NameTaken, Names, Role, is_held};
+use sbc_contract::names::{NameTaken, Names, Role, is_held};
 use sbc_lists::users::Row;
 use sbc_store::journal::{Origin, Step, Subject};
 use sbc_store::rows::bucket;

@@ -175,7 +175,7 @@ fn check_removals(
 /// Loads the numbers and blocked callers of the cluster into the routing, and follows them.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let Some(cluster) = node.find::<Arc<Replication>>() else { return Ok(()) };
-    let core: Arc<sbc_core::contract::Config> = node.get()?;
+    let core: Arc<sbc_contract::Config> = node.get()?;
     let rows = ClusterRows::load(cluster.handle.clone(), core.routing.rows().clone());
     tokio::spawn(supervised("numbers", Arc::clone(&rows).follow(cluster.items.clone())));
     node.put(node.metrics.with(rows));

@@ -8,8 +8,8 @@ use std::time::Instant;
 use sbc_config as config;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Problem};
-use sbc_core::script::Source as _;
-use sbc_core::stir::Signer;
+use sbc_contract::script::Source as _;
+use sbc_contract::stir::Signer;
 use sbc_edge::shard::listen::Opened;
 use sbc_edge::shard::shards::Shards;
 use sbc_files::time::unix_ms;
@@ -34,7 +34,7 @@ pub(crate) struct Prepared {
     pub(crate) config: Arc<Config>,
     /// The differences from `base`.
     pub(crate) changes: Vec<String>,
-    core: sbc_core::contract::Config,
+    core: sbc_contract::Config,
     /// The new listeners of each shard.
     opened: Vec<Vec<Opened>>,
     activation: Activation,
@@ -202,7 +202,7 @@ impl Loader {
         &self,
         running: &Running,
         new: &Config,
-        core: &sbc_core::contract::Config,
+        core: &sbc_contract::Config,
     ) -> anyhow::Result<Vec<Vec<Opened>>> {
         let settings = new.transport_settings();
         interfaces::probe_media(&running.config.media, &new.media, &settings)?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use sbc_config::{Config, Keys};
-use sbc_core::contract::ProxyKey;
+use sbc_contract::ProxyKey;
 use sbc_files::replace::{Access, directory, replace_file};
 
 /// The keys of a node that starts without a cluster.

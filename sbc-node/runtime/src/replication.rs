@@ -23,11 +23,11 @@ use sbc_cluster::{
     NodeState, ProposeError, Timer,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
-use sbc_core::contract::{Duties, Input, ProxyKey};
-use sbc_core::digest::NonceKey;
-use sbc_core::ids::HintKey;
-use sbc_core::net::Interface;
-use sbc_core::routing::Table;
+use sbc_contract::digest::NonceKey;
+use sbc_contract::ids::HintKey;
+use sbc_contract::net::Interface;
+use sbc_contract::routing::Table;
+use sbc_contract::{Duties, Input, ProxyKey};
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::transport::remote_flow;
 use sbc_guardian::{Cover, Guardian, Ward};
@@ -94,9 +94,9 @@ pub struct Replication {
     linked: Arc<LinkStats>,
     routing: Arc<ArcSwapOption<Table>>,
     shared: Arc<ShareStats>,
-    share_inputs: mpsc::Sender<sbc_core::shares::Input>,
+    share_inputs: mpsc::Sender<sbc_contract::shares::Input>,
     /// The other end of `share_inputs`, until the task that adjusts the shares starts.
-    requests: Mutex<Option<mpsc::Receiver<sbc_core::shares::Input>>>,
+    requests: Mutex<Option<mpsc::Receiver<sbc_contract::shares::Input>>>,
     interfaces: Arc<ArcSwap<Vec<Interface>>>,
     /// Wakes the task of the registrations with trunks.
     reconfigured: Arc<Notify>,
@@ -357,7 +357,7 @@ fn start_takeover(
 /// Starts the provider of a cloud, and the tasks that need the shards' configuration.
 pub fn follow(node: &mut Assembly) -> anyhow::Result<()> {
     let Some(cluster) = node.find::<Arc<Replication>>() else { return Ok(()) };
-    let core: Arc<sbc_core::contract::Config> = node.get()?;
+    let core: Arc<sbc_contract::Config> = node.get()?;
     if let Some(config) = node.config.cluster.as_ref().and_then(|own| own.cloud.as_ref()) {
         let parts = cloud::Parts {
             name: &node.config.node.name,
@@ -419,7 +419,7 @@ impl Replication {
 
     /// Starts the tasks that need the shared keys, such as the one that gives the
     /// shards what other nodes write.
-    fn follow(&self, core: &sbc_core::contract::Config) {
+    fn follow(&self, core: &sbc_contract::Config) {
         self.configured(core);
         if self.is_witness {
             return;
@@ -491,7 +491,7 @@ impl Replication {
     }
 
     /// Must be called with each new configuration.
-    pub(crate) fn configured(&self, core: &sbc_core::contract::Config) {
+    pub(crate) fn configured(&self, core: &sbc_contract::Config) {
         self.names.set(&core.interfaces);
         self.store.configured(core);
         self.interfaces.store(Arc::new(core.interfaces.clone()));
@@ -499,7 +499,7 @@ impl Replication {
         self.routing.store(Some(Arc::clone(&core.routing)));
         self.reconfigured.notify_one();
         // A full queue wakes the task too.
-        let _ = self.share_inputs.try_send(sbc_core::shares::Input::Tick);
+        let _ = self.share_inputs.try_send(sbc_contract::shares::Input::Tick);
     }
 
     /// A removed node keeps voting until the others no longer need its vote: otherwise they might

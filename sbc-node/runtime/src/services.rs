@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use sbc_config::succession::Made;
-use sbc_core::{script, stir};
+use sbc_contract::{script, stir};
 use sbc_edge::resolve::servers::Client;
 use sbc_edge::resolve::{self, DnsAnswer};
 use sbc_edge::shard::command::Command;
@@ -16,7 +16,8 @@ use sbc_policy::script::{LuaSource, Shared, replicate};
 use sbc_policy::services::{self, PendingQuestion, Services};
 use sbc_policy::stir::{KeyRing, SignerStats};
 use sbc_policy::users::lookup::{self, Lookup};
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{self};
 
 use crate::adapters::RateDecks;
 use crate::assembly::Assembly;

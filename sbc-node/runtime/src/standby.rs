@@ -18,8 +18,8 @@ use media_anchor::{
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{ChangePlace, Dialog, DialogKey, Handle};
 use sbc_config::{Config, FailoverMode};
-use sbc_core::contract::{ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
-use sbc_core::media::{Keys, Processing, Protection, StreamOrders};
+use sbc_contract::media::{Keys, Processing, Protection, StreamOrders};
+use sbc_contract::{ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
 use sbc_edge::cluster::keys::call_of;
 use sbc_store::beat::Beat;
 use sbc_store::replicated_call;
@@ -34,6 +34,10 @@ const AT_ONCE: usize = 256;
 /// Dialogs handled in one tick: 40,000 a second.
 const PER_TICK: usize = 2_048;
 
+/// Derives the relay's orders for each stream from the SDPs in a call's record. That is a rule of the B2BUA, so
+/// the process passes it in.
+pub type StandbyOrders = fn(&ReplicatedCall) -> Vec<StreamOrders>;
+
 /// The state of a call in the table.
 enum CallStatus {
     Ended,
@@ -47,6 +51,7 @@ enum CallStatus {
 struct DialogFollower {
     handle: Handle,
     standby: Standby,
+    orders_of: StandbyOrders,
     dormant: Option<Dormant>,
     /// Encrypted calls of other nodes that have sessions here.
     prepared: HashMap<DialogKey, ChangedStreams>,
@@ -72,6 +77,7 @@ pub(crate) fn spawn(
     cluster: Option<&Replication>,
     anchor: &MediaAnchor,
     standby: Option<Standby>,
+    orders_of: StandbyOrders,
 ) {
     let running = in_force.load_full();
     let (Some(standby), Some(cluster), Some(settings)) =
@@ -92,6 +98,7 @@ pub(crate) fn spawn(
         place: ChangePlace::default(),
         pending: VecDeque::new(),
         on_standby: HashSet::new(),
+        orders_of,
         loaded_ms: running.loaded_ms,
         leased: false,
     };
@@ -193,7 +200,8 @@ impl DialogFollower {
             CallStatus::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
                 Ok(record) if record.end().is_some() => self.dismiss(key, call)?,
                 Ok(record) => {
-                    let (plain, changed) = streams(config, &record, self.standby.can_renumber());
+                    let (plain, changed) =
+                        streams(config, &record, self.orders_of, self.standby.can_renumber());
                     self.standby.put(call, &plain)?;
                     self.on_standby.insert(key);
                     self.prepare(key, changed);
@@ -266,6 +274,7 @@ struct ChangedStreams {
 fn streams(
     config: &Config,
     record: &ReplicatedCall,
+    orders_of: StandbyOrders,
     can_renumber: bool,
 ) -> (Vec<Option<StandbyStream>>, ChangedStreams) {
     let has_keys =
@@ -275,7 +284,7 @@ fn streams(
     let mut changed = ChangedStreams::default();
     let orders = match record.streams.iter().all(|stream| stream.is_plain) {
         true => vec![StreamOrders::default(); record.streams.len()],
-        false => record.relay_orders(),
+        false => orders_of(record),
     };
     for (record, orders) in record.streams.iter().zip(orders) {
         let conversions = orders.converts().then_some(orders.processings);

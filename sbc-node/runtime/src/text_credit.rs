@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use sbc_core::consult::Payer;
+use sbc_contract::consult::Payer;
 use serde::{Deserialize, Serialize};
 
 /// A text that a party wants to send.

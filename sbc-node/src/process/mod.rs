@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_config as config;
-use sbc_core::contract::{Command as CoreCommand, Input};
+use sbc_contract::{Command as CoreCommand, Input};
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
 use sbc_edge::telemetry::log_lines::print_error;

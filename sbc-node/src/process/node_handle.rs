@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_cdrs::pending::PendingCdrs;
 use sbc_cdrs::writer::CdrSink;
-use sbc_core::call_id::CallId;
-use sbc_core::consult::Question;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::Question;
+use sbc_contract::net::Flow;
+use sbc_contract::registrar::AskUser;
+use sbc_contract::routing::CapacityRequest;
+use sbc_contract::{
     DialogName, Event, Input, MessageOwner, PickupMessage, Record, Replaced, ResolveId,
     ShardAddress, StoreId, WallClock,
 };
-use sbc_core::net::Flow;
-use sbc_core::registrar::AskUser;
-use sbc_core::routing::CapacityRequest;
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::run::{Forwarding, NodeHandle};
 use sbc_edge::telemetry::events::EventHub;

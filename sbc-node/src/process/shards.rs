@@ -8,8 +8,8 @@ use std::time::Instant;
 use anyhow::Context as _;
 use media_anchor::MediaAnchor;
 use rand::Rng;
-use sbc_core::contract::{Config, WallClock};
-use sbc_core::net::Interface;
+use sbc_contract::net::Interface;
+use sbc_contract::{Config, DynCore, WallClock};
 use sbc_core::shard::Core;
 use sbc_edge::shard::queue::Mailbox;
 use sbc_edge::shard::run::{self, Shard};
@@ -35,8 +35,8 @@ pub(super) struct ShardEnd {
 /// A listener that cannot be opened.
 pub(super) fn open(
     node: &Assembly,
-    mailboxes: Vec<Mailbox<Core>>,
-) -> anyhow::Result<Vec<Shard<Core>>> {
+    mailboxes: Vec<Mailbox<DynCore>>,
+) -> anyhow::Result<Vec<Shard<DynCore>>> {
     let interfaces: Arc<[_]> = Arc::from(node.get::<Arc<Config>>()?.interfaces.clone());
     let transport: transport::Settings = node.get()?;
     for listener in interfaces.iter().flat_map(Interface::sockets) {
@@ -67,7 +67,7 @@ pub(super) fn open(
     Ok(opened)
 }
 
-fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<Core> {
+fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<DynCore> {
     let mut machine = Core::new(node.get()?, rand::random(), clock);
     machine.set_place(u32::try_from(index)?, u32::try_from(node.shards.len())?);
     machine.start_script(clock.at);
@@ -78,12 +78,12 @@ fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<Co
         machine.sample(tap.share().below());
         machine.sample_proxied(tap.proxied_share().below());
     }
-    Ok(machine)
+    Ok(Box::new(machine))
 }
 
 /// Starts a thread per shard. A thread that ends unexpectedly sends a [`ShardEnd`].
 pub(super) fn spawn(
-    shards: Vec<Shard<Core>>,
+    shards: Vec<Shard<DynCore>>,
 ) -> anyhow::Result<(Vec<JoinHandle<()>>, mpsc::Receiver<ShardEnd>)> {
     let (sender, ends) = mpsc::channel(shards.len().max(1));
     let mut threads = Vec::new();

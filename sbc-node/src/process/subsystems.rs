@@ -2,8 +2,8 @@
 
 use sbc_runtime::{
     Assembly, agreement, audit, cdr_search, cdrs, certificates, connections, guard, history,
-    interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replication,
-    room, route_check, services, switches, users, versions,
+    interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replay,
+    replication, room, route_check, services, standby, switches, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -51,6 +51,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("script", services::script),
     simulated("configuration of the shards", prepare::for_shards),
     real("configuration in force", versions::start::in_force),
+    real("functions of the core", core_functions),
     real("media relay", media::relay),
     real("numbers", numbers::assemble),
     simulated("tables", replication::follow),
@@ -90,3 +91,10 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("reload", reload::assemble),
     real("monitor", monitor::assemble),
 ];
+
+/// Adds the functions that need the core. The crates that call them depend only on the contract.
+fn core_functions(node: &mut Assembly) -> anyhow::Result<()> {
+    node.put::<standby::StandbyOrders>(sbc_core::standby_orders);
+    node.put::<replay::Replayer>(sbc_rehearsal::replay::run);
+    Ok(())
+}

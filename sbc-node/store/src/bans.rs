@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::table_follower::TableFollower;
     use sbc_cluster::{Cluster, Config};
-    use sbc_core::ids::HintKey;
+    use sbc_contract::ids::HintKey;
     use sbc_edge::shard::delivery::Delivery;
     use std::sync::mpsc::channel;
 

@@ -8,8 +8,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::AorKey;
-use sbc_core::net::{ConnId, Interface, InterfaceId};
-use sbc_core::registrar::{BindingRecord, ImsRegistration, Upstream};
+use sbc_contract::net::{ConnId, Interface, InterfaceId};
+use sbc_contract::registrar::{BindingRecord, ImsRegistration, Upstream};
 use sbc_proto::record::v1 as wire;
 use sha2::{Digest as _, Sha256};
 
@@ -146,7 +146,7 @@ pub fn aor_of(value: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     fn names() -> Names {
         let names = Names::default();
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn keys_stay_the_same_over_releases() {
         assert_eq!(format!("{:?}", aor_key("alice@example.com")), AOR_KEY);
-        assert_eq!(sbc_core::registrar::contact_key("sip:alice@192.0.2.1"), CONTACT_KEY);
+        assert_eq!(sbc_contract::registrar::contact_key("sip:alice@192.0.2.1"), CONTACT_KEY);
     }
 
     const AOR_KEY: &str = "ff8d9819fc0e12bf0d24892e45987e24";

@@ -1,8 +1,8 @@
 //! The row of a call in the dialogs table, with the names by which any node finds it.
 
 use sbc_cluster::{Command, Handle};
-use sbc_core::contract::{ReplicatedCall, ReplicatedEnd};
-use sbc_core::media::Side;
+use sbc_contract::media::Side;
+use sbc_contract::{ReplicatedCall, ReplicatedEnd};
 use sbc_edge::cluster::keys::{call_of, dialog_key, lookup};
 
 use crate::replicated_call::{self, RecordError};
@@ -60,8 +60,8 @@ mod tests {
     use std::time::Duration;
 
     use sbc_cluster::{Cluster, Config};
-    use sbc_core::call_id::CallId;
-    use sbc_core::contract::ReplicatedTransfer;
+    use sbc_contract::ReplicatedTransfer;
+    use sbc_contract::call_id::CallId;
 
     use super::*;
 

@@ -13,15 +13,15 @@ use sbc_cdrs::ended::EndedCalls;
 use sbc_cdrs::sinks::NasAddress;
 use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::{CommandResult, Dialog, Handle, NodeId, Tables};
-use sbc_core::contract::{
+use sbc_contract::net::Flow;
+use sbc_contract::presence::{PresenceUpdate, Row, Value};
+use sbc_contract::routing::CapacityRequest;
+use sbc_contract::shares::{self, Requester};
+use sbc_contract::sip::Method;
+use sbc_contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced,
     ReplicatedCall, ResolveId, ShardAddress, StoreId, WallClock, Written,
 };
-use sbc_core::net::Flow;
-use sbc_core::presence::{PresenceUpdate, Row, Value};
-use sbc_core::routing::CapacityRequest;
-use sbc_core::shares::{self, Requester};
-use sbc_core::sip::Method;
 use sbc_edge::cluster::config::FailoverMode;
 use sbc_edge::cluster::keys::{call_of, dialog_key, lookup};
 use sbc_edge::shard::delivery::Delivery;
@@ -152,7 +152,8 @@ impl ClusterStore {
     /// tag in To is looked up first: it belongs to one call only.
     fn find(&self, call_id: &str, message: &Bytes) -> DialogLocation {
         let id = self.handle.id();
-        let parsed = sbc_core::sip::parse(message.clone(), &sbc_core::sip::Limits::default()).ok();
+        let parsed =
+            sbc_contract::sip::parse(message.clone(), &sbc_contract::sip::Limits::default()).ok();
         let tag = parsed.as_ref().and_then(|message| message.to_tag());
         let method = parsed.as_ref().and_then(|message| message.method());
         self.handle.read(|tables| {
@@ -175,7 +176,7 @@ impl ClusterStore {
     }
 
     /// Must be called with each new configuration.
-    pub fn configured(&self, core: &sbc_core::contract::Config) {
+    pub fn configured(&self, core: &sbc_contract::Config) {
         let floats = core.interfaces.iter().all(|i| !i.media_groups.contains(&0));
         self.media_floats.store(core.calls.anchor_media && floats, Ordering::Relaxed);
     }
@@ -479,9 +480,9 @@ mod tests {
     use sbc_cdrs::ended::{self, Settler};
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
-    use sbc_core::net::{InterfaceId, Transport};
-    use sbc_core::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
-    use sbc_core::routing::TrunkConfig;
+    use sbc_contract::net::{InterfaceId, Transport};
+    use sbc_contract::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+    use sbc_contract::routing::TrunkConfig;
     use sbc_edge::shard::delivery::EndElsewhere;
     use tokio::time::sleep;
 

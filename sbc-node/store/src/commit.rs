@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cdrs::writer::CdrSink;
-use sbc_core::contract::{
+use sbc_contract::net::Flow;
+use sbc_contract::routing::CapacityRequest;
+use sbc_contract::{
     Cdr, DialogName, MessageOwner, PickupMessage, Record, Replaced, ResolveId, ShardAddress,
     StoreId, WallClock,
 };
-use sbc_core::net::Flow;
-use sbc_core::routing::CapacityRequest;
 use sbc_edge::shard::run::Forwarding;
 #[cfg(doc)]
 use sbc_edge::shard::run::NodeHandle;

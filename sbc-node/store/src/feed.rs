@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sbc_cluster::{ChangePlace, Command, Handle, NodeId, NodeState, RowWrite, Signals, Tables};
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_table::{Kind, Memory, RowNews, Standing, Terms, Write};
 use tokio::sync::Notify;

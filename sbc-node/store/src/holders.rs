@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use sbc_cluster::{Event, Handle, NodeId, Table, Tables};
-use sbc_core::elsewhere::Elsewhere;
+use sbc_contract::elsewhere::Elsewhere;
 
 /// The place of a floating address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Handle, Next, NodeId, RelayError, Tables};
-use sbc_core::contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
-use sbc_core::ids::{HintKey, is_made_by};
-use sbc_core::net::{ConnId, Flow};
-use sbc_core::sip::{self, Limits, Message};
+use sbc_contract::ids::{HintKey, is_made_by};
+use sbc_contract::net::{ConnId, Flow};
+use sbc_contract::sip::{self, Limits, Message};
+use sbc_contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::transport::remote_flow::{node_number, remote, split};
@@ -155,7 +155,7 @@ pub struct Link {
     pub hints: HintKey,
     pub stats: Arc<LinkStats>,
     pub cdrs: Arc<CdrSearch>,
-    pub shares: mpsc::Sender<sbc_core::shares::Input>,
+    pub shares: mpsc::Sender<sbc_contract::shares::Input>,
     pub takeover: Arc<TakeoverHandle>,
 }
 

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use sbc_cluster::{Dialog, DialogKey, Handle, NodeId, Tables};
-use sbc_core::contract::{AdoptMode, ReplicatedCall};
-use sbc_core::sip::{self, Limits, Message};
+use sbc_contract::sip::{self, Limits, Message};
+use sbc_contract::{AdoptMode, ReplicatedCall};
 use sbc_edge::cluster::keys::{call_of, lookup};
 use sbc_edge::shard::delivery::Delivery;
 

@@ -16,9 +16,9 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use prost::Message as _;
 use sbc_cluster::{Address, Command, Handle, NodeId, Tables};
-use sbc_core::contract::{Duties, Duty, HeldRegistration, Input};
-use sbc_core::net::Interface;
-use sbc_core::routing::{Table, Trunk};
+use sbc_contract::net::Interface;
+use sbc_contract::routing::{Table, Trunk};
+use sbc_contract::{Duties, Duty, HeldRegistration, Input};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
 use sbc_proto::record::v1 as wire;
@@ -235,7 +235,7 @@ fn ranked(name: &Name, nodes: &[NodeId]) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     use super::*;
 

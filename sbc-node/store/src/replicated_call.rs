@@ -28,14 +28,14 @@ use bytes::Bytes;
 use media_crypto::{MasterKey, Suite};
 use prost::Message as _;
 use sbc_cluster::{Handle, SealError};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::dialog::Dialog;
+use sbc_contract::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
+use sbc_contract::user_id::UserId;
+use sbc_contract::{
     Billing, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer,
     ReplicatedStream, ReplicatedStreamSide,
 };
-use sbc_core::dialog::Dialog;
-use sbc_core::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
-use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
 pub use lost::{LostAt, cdr_of_lost, clock_of};
@@ -429,15 +429,13 @@ pub(crate) fn address_in(
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     use super::*;
     use proptest::prelude::*;
     use proptest::strategy::ValueTree as _;
     use sbc_cluster::{Cluster, Config};
-    use sbc_core::contract::{
-        ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup,
-    };
+    use sbc_contract::{ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup};
     use std::sync::LazyLock;
 
     /// A node of a cluster, which has keys for sealed parts.
@@ -583,7 +581,7 @@ pub(crate) mod tests {
         ) -> ReplicatedSetup {
             let [invite, changed, provisional] = messages;
             let [local, remote] = addresses;
-            let group = ringing_ms.map(|ring_ms| sbc_core::contract::GroupProgress {
+            let group = ringing_ms.map(|ring_ms| sbc_contract::GroupProgress {
                 ring_ms, rings_until_ms: ringing_ms, members: vec!["sip:11@x".into()], fallback: Some("sip:6@x".into()),
             });
             ReplicatedSetup {

@@ -3,7 +3,7 @@
 //! A row has times of day, which earlier releases read, and the offset of their clock from the cluster's.
 
 use sbc_cluster::Handle;
-use sbc_core::contract::ClockStep;
+use sbc_contract::ClockStep;
 
 /// The time of day of a node, as its offset from the cluster's clock. The default converts nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use sbc_cluster::{Command, Handle, NodeId, NodeState, Timing};
-use sbc_core::contract;
-use sbc_core::guard::Guard;
-use sbc_core::routing::Table;
-use sbc_core::shares::{
+use sbc_contract as contract;
+use sbc_contract::guard::Guard;
+use sbc_contract::routing::Table;
+use sbc_contract::shares::{
     Holdings, Input, Log, Message, Output, Requester, Reservation, Shares, Standing, TICK,
 };
 use sbc_edge::cluster::keys::lookup;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Command, Handle};
-use sbc_core::contract::ReplicatedSubscription;
-use sbc_core::registrar::PasswordId;
-use sbc_core::sip::{Limits, parse};
+use sbc_contract::ReplicatedSubscription;
+use sbc_contract::registrar::PasswordId;
+use sbc_contract::sip::{Limits, parse};
 use sbc_proto::record::v1 as wire;
 
 use crate::replicated_call::{RecordError, VERSION, leg_in, leg_out};
@@ -108,9 +108,9 @@ fn decode(value: &[u8], clock: RowClock) -> Result<ReplicatedSubscription, Recor
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::contract::ReplicatedLeg;
-    use sbc_core::dialog::Dialog;
-    use sbc_core::net::Transport;
+    use sbc_contract::ReplicatedLeg;
+    use sbc_contract::dialog::Dialog;
+    use sbc_contract::net::Transport;
 
     use super::*;
 

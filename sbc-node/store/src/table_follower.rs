@@ -11,10 +11,10 @@ use std::time::Duration;
 use sbc_cluster::{
     AorKey, Binding, BindingChange, BindingKey, Event, Handle, NodeId, Table, Tables,
 };
-use sbc_core::contract::Input;
-use sbc_core::ids::HintKey;
-use sbc_core::net::ConnId;
-use sbc_core::registrar::{AorState, BindingRecord, ReplicatedBinding};
+use sbc_contract::Input;
+use sbc_contract::ids::HintKey;
+use sbc_contract::net::ConnId;
+use sbc_contract::registrar::{AorState, BindingRecord, ReplicatedBinding};
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::transport::remote_flow;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sbc_cluster::{Event, Handle, ItemKey, NodeId, Table, Tables};
-use sbc_core::contract::Input;
-use sbc_core::ids::HintKey;
-use sbc_core::presence::{PresenceUpdate, Value, Written};
+use sbc_contract::Input;
+use sbc_contract::ids::HintKey;
+use sbc_contract::presence::{PresenceUpdate, Value, Written};
 use sbc_edge::shard::delivery::Delivery;
 use tokio::sync::Notify;
 
@@ -238,7 +238,7 @@ impl UserFollower {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::presence::{CallPhase, Row, UserCall};
+    use sbc_contract::presence::{CallPhase, Row, UserCall};
     use sbc_edge::shard::command::Command;
     use sbc_edge::shard::queue::mailbox;
 

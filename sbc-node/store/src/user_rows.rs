@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use sbc_core::net::{ConnId, Flow};
-use sbc_core::presence::{
+use sbc_contract::net::{ConnId, Flow};
+use sbc_contract::presence::{
     CallPhase, Document, Envelope, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage,
     Tuple, UserCall, Value, WatcherRoute,
 };
-use sbc_core::registrar::PasswordId;
-use sbc_core::user_id::UserId;
+use sbc_contract::registrar::PasswordId;
+use sbc_contract::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
 use crate::binding::{Names, aor_key};
@@ -313,11 +313,11 @@ fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<StoredMes
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_core::dialog::Dialog;
-    use sbc_core::net::{InterfaceId, Transport};
+    use sbc_contract::dialog::Dialog;
+    use sbc_contract::net::{InterfaceId, Transport};
 
     fn names() -> Names {
-        let interface = |id, name| sbc_core::fixtures::interface(id, name, Vec::new());
+        let interface = |id, name| sbc_contract::fixtures::interface(id, name, Vec::new());
         let names = Names::default();
         names.set(&[interface(0, "core"), interface(1, "access")]);
         names

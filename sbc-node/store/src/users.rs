@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use sbc_core::registrar::UserSettings;
+use sbc_contract::registrar::UserSettings;
 use sbc_lists::users::Row;
 use sbc_policy::users::SharedUser;
 use sbc_proto::record::v1 as wire;

@@ -4,7 +4,7 @@ use crate::postgres::Postgres;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
 use crate::process::{Node, Phone};
 use crate::sql_server::SqlServer;
-use sbc_core::digest::Algorithm;
+use sbc_contract::digest::Algorithm;
 use sbc_kit::eventually;
 use sbc_kit::mariadb::MariaDb;
 use sbc_kit::ports::free_local;

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use media_sockets::Messages;
 use sbc_cluster::Timing;
-use sbc_core::contract::{SendError, SendToken};
-use sbc_core::net::{InterfaceId, Transport};
+use sbc_contract::net::{InterfaceId, Transport};
+use sbc_contract::{SendError, SendToken};
 use sbc_edge::floating::{
     Floating, FloatingError, Gateway, GatewayProbe, Lifetime, Permit, Placed,
 };

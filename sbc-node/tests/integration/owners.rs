@@ -3,9 +3,8 @@
 
 use crate::process::Node;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
-use sbc_core::digest::Algorithm;
-use sbc_kit::eventually;
-use sbc_kit::http;
+use sbc_contract::digest::Algorithm;
+use sbc_kit::{eventually, http};
 
 const TARGET: &str = "+4915112345";
 

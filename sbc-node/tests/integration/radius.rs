@@ -10,10 +10,9 @@ use std::time::Instant;
 use crate::process::Node;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
 use nix::sys::signal::Signal;
-use sbc_kit::PATIENCE;
 use sbc_kit::ports::free_local;
 use sbc_kit::proc::Proc;
-use sbc_kit::{again, eventually};
+use sbc_kit::{PATIENCE, again, eventually};
 use tempfile::TempDir;
 
 pub(crate) const SECRET: &str = "between us";
@@ -88,7 +87,7 @@ fn run(dir: &Path) -> Proc {
 }
 
 fn stored() -> String {
-    sbc_core::digest::Algorithm::Md5.ha1("stored", "example.com", "secret")
+    sbc_contract::digest::Algorithm::Md5.ha1("stored", "example.com", "secret")
 }
 
 fn lines(servers: &[SocketAddr], secret: &str) -> String {

@@ -10,11 +10,11 @@ use sbc_cluster::{Cluster, Config, Handle, Limits};
 use sbc_config as config;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{FailoverMode, Keys};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Input, Record, StoreId, WallClock, Written};
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{InterfaceId, Transport};
-use sbc_core::registrar::{AorRecord, AorState, BindingRecord, Gone, ReplicatedBinding};
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{InterfaceId, Transport};
+use sbc_contract::registrar::{AorRecord, AorState, BindingRecord, Gone, ReplicatedBinding};
+use sbc_contract::{DynCore, Input, Record, StoreId, WallClock, Written};
 use sbc_core::shard::Core;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::delivery::Delivery;
@@ -80,7 +80,8 @@ async fn a_contact_deleted_while_changes_were_missed_is_no_longer_called() {
     let config = config::check(CONFIG, dir.path()).unwrap();
     let core = core_config(&config, None, &Keys::drawn(), Made::default()).unwrap();
     let hints = core.hint_key;
-    let mut core = Core::new(Arc::new(core), [1; 32], WallClock::new(now, NOW_MS));
+    let mut core: DynCore =
+        Box::new(Core::new(Arc::new(core), [1; 32], WallClock::new(now, NOW_MS)));
     let aor = "alice@example.com";
     let state =
         AorState { aor: aor.into(), bindings: vec![binding_of_other_node()], deleted: Vec::new() };

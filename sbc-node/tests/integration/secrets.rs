@@ -6,10 +6,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use sbc_console::{Role, accounts};
-use sbc_core::digest::{Account, Algorithm, Answerer};
-use sbc_kit::eventually;
-use sbc_kit::http;
+use sbc_contract::digest::{Account, Algorithm, Answerer};
 use sbc_kit::ports::free_local;
+use sbc_kit::{eventually, http};
 
 use crate::applications::ask;
 use crate::process::browser::Browser;

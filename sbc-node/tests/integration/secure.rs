@@ -12,8 +12,8 @@ use hashbrown::HashMap;
 use rcgen::{CertificateParams, SanType};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
-use sbc_core::contract::{ResolveId, ResolveQuery};
-use sbc_core::net::{InterfaceId, Target, Transport};
+use sbc_contract::net::{InterfaceId, Target, Transport};
+use sbc_contract::{ResolveId, ResolveQuery};
 use sbc_edge::resolve::plan::{Candidate, Plan};
 use sbc_edge::resolve::{DnsAnswer, Request};
 use sbc_edge::shard::command::Command;
@@ -21,8 +21,7 @@ use sbc_edge::transport::Settings;
 use sbc_edge::transport::connection_policy::{ConnectionPolicies, ConnectionPolicy};
 use sbc_edge::transport::tls::{ClientAuth, Demand, Profile, Spec};
 use sbc_edge::transport::ws::Rules;
-use sbc_kit::certificates;
-use sbc_kit::{again, eventually};
+use sbc_kit::{again, certificates, eventually};
 use tempfile::TempDir;
 
 /// A test certificate authority, and a directory for the certificates it signs.

@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::common::{Bench, PATIENCE, Running, options, read_until};
-use sbc_core::contract::{Output, SendError, SendToken};
-use sbc_core::net::{InterfaceId, Target, Transport};
-use sbc_core::sip::Limits;
+use sbc_contract::net::{InterfaceId, Target, Transport};
+use sbc_contract::sip::Limits;
+use sbc_contract::{Output, SendError, SendToken};
 use sbc_edge::transport::Settings;
 use sbc_kit::eventually;
 use sbc_kit::ports::free_local;

@@ -2,8 +2,8 @@
 
 use std::net::{SocketAddr, TcpStream};
 
-use sbc_core::digest::Algorithm;
-use sbc_core::registrar::Ephemeral;
+use sbc_contract::digest::Algorithm;
+use sbc_contract::registrar::Ephemeral;
 use sbc_kit::eventually;
 use sbc_kit::http::{self, body, status};
 use sbc_kit::message::credentials;

@@ -14,10 +14,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::b2bua::CallState;
-use sbc_core::contract::{Input, MediaReport};
-use sbc_core::media::MediaId;
-use sbc_core::routing::TrunkConfig;
+use sbc_contract::media::MediaId;
+use sbc_contract::routing::TrunkConfig;
+use sbc_contract::{CallState, Input, MediaReport};
 
 use self::caller::{Callback, Caller};
 pub(crate) use self::cast::Cast;

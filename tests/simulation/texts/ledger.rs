@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sbc_core::contract::{Cdr, TextFate};
+use sbc_contract::{Cdr, TextFate};
 
 /// A situation that some run must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::consult::Payer;
-use sbc_core::contract::{RETURN_PATH_HEADER, TEXT_SENDER_HEADER, TextSender, TextWay, WallClock};
-use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
-use sbc_core::sip::{self, Limits, parse};
+use sbc_contract::consult::Payer;
+use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
+use sbc_contract::sip::{self, Limits, parse};
+use sbc_contract::{RETURN_PATH_HEADER, TEXT_SENDER_HEADER, TextSender, TextWay, WallClock};
 use sbc_runtime::text_credit::TextDebit;
 use sbc_sms::{Gateway, Input, Line, Origin, Output, Standing};
 use sbc_store::feed::WRITE_WITHIN;

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use memchr::memmem;
-use sbc_core::sdp::MsrpEnd;
+use sbc_contract::sdp::MsrpEnd;
 
 /// The limit for the start line and the headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 8 * 1024;

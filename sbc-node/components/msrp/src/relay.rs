@@ -12,7 +12,7 @@ use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
 use sbc_config::Config;
 use sbc_config::interconnect::MsrpConfig;
-use sbc_core::media::{MediaId, MsrpSide, MsrpStream, MsrpTerms, SideSpec};
+use sbc_contract::media::{MediaId, MsrpSide, MsrpStream, MsrpTerms, SideSpec};
 use sbc_runtime::ports::Port;
 use sbc_runtime::{Activation, Assembly, Component};
 use tokio::runtime::Handle;

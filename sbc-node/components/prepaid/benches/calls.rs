@@ -5,9 +5,9 @@
 use std::time::{Duration, Instant};
 
 use sbc_config::interconnect::{OnFailure, PrepaidConfig};
-use sbc_core::call_id::CallId;
-use sbc_core::consult::{Charge, Payer};
-use sbc_core::contract::{CallEnd, ChargedCall, ResolveId, WallClock};
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::{Charge, Payer};
+use sbc_contract::{CallEnd, ChargedCall, ResolveId, WallClock};
 use sbc_diameter::{CreditAnswer, PeerConfig, PeerState, PeerStatus, SUCCESS};
 use sbc_prepaid::{Charger, Cluster, Input, Output, Ticket};
 use sbc_store::table::Memory;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{CallEnd, ChargedCall, WallClock};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{CallEnd, ChargedCall, WallClock};
 
 use crate::index::{Index, Link};
 use crate::session::Session;

@@ -1,9 +1,9 @@
 //! The inputs and outputs of a [`Charger`](crate::charger::Charger), and its view of the cluster.
 
 use sbc_config::interconnect::PrepaidConfig;
-use sbc_core::call_id::CallId;
-use sbc_core::consult::Charge;
-use sbc_core::contract::{ChargedCall, ResolveId, WallClock};
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::Charge;
+use sbc_contract::{ChargedCall, ResolveId, WallClock};
 use sbc_diameter::{CreditAnswer, CreditRequest, Failure, PeerStatus, ServerRequest};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use sbc_store::table::{RowNews, Write};

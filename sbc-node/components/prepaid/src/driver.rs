@@ -12,9 +12,9 @@ use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{Handle, Tables};
 use sbc_config::Config;
-use sbc_core::call_id::CallId;
-use sbc_core::consult::{Question, Reply};
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::{Question, Reply};
+use sbc_contract::{
     ChargedCall, ComponentOrder, Event, Input as ShardInput, WallClock, WatchReport,
 };
 use sbc_diameter::{CreditRequest, Failure, PeerConfig, PeerState, SUCCESS};

@@ -1,8 +1,8 @@
 //! The parts of a session's row that describe its call or its text to the server.
 
-use sbc_core::charging_vector::ChargingVector;
-use sbc_core::consult::{Charge, Payer};
-use sbc_core::sip::bare_user;
+use sbc_contract::charging_vector::ChargingVector;
+use sbc_contract::consult::{Charge, Payer};
+use sbc_contract::sip::bare_user;
 use sbc_diameter::{CallInformation, Vector};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use serde::{Deserialize, Serialize};

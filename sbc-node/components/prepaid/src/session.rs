@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use sbc_config::interconnect::{OnFailure, PrepaidConfig};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::ChargedCall;
+use sbc_contract::ChargedCall;
+use sbc_contract::call_id::CallId;
 use sbc_diameter::{
     CallInformation, Cause, CreditAnswer, CreditRequest, CreditStep, SUCCESS, UNKNOWN_SESSION_ID,
 };

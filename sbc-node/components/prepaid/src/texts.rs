@@ -74,7 +74,7 @@ impl TextCredit for Texts {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::consult::Payer;
+    use sbc_contract::consult::Payer;
 
     use super::*;
 

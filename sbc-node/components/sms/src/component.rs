@@ -14,7 +14,7 @@ use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
 use sbc_config::Config;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::net::Flow;
+use sbc_contract::net::Flow;
 use sbc_history::PersonalNumber;
 use sbc_runtime::ports::{PeerKind, Port};
 use sbc_runtime::texts::WaitingTexts;

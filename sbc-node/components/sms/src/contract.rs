@@ -4,9 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::contract::{Cdr, RETURN_PATH_HEADER};
-use sbc_core::net::INTERNAL;
-use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
+use sbc_contract::net::INTERNAL;
+use sbc_contract::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
+use sbc_contract::{Cdr, RETURN_PATH_HEADER};
 pub use sbc_runtime::ports::Origin;
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 pub use sbc_table::Standing;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use sbc_core::sip::percent_decode;
+use sbc_contract::sip::percent_decode;
 use sbc_history::PersonalNumber;
 use sbc_store::feed::Feed;
 use sbc_table::item_kinds::{SMS_CLOSED, SMS_JOINED, SMS_TALLIES};

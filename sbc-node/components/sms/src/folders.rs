@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::contract::{ClockStep, WallClock};
+use sbc_contract::{ClockStep, WallClock};
 use sbc_table::item_kinds::*;
 use sbc_table::{Claim, JsonRow, Kind, Row, RowNews, Table, Terms, Write};
 use serde::{Deserialize, Serialize};

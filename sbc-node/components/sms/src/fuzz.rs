@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use sbc_config::interconnect::Alphabet;
-use sbc_core::contract::{TEXT_SENDER_HEADER, TextSender};
-use sbc_core::sip::{Limits, parse};
+use sbc_contract::sip::{Limits, parse};
+use sbc_contract::{TEXT_SENDER_HEADER, TextSender};
 
 use crate::letter::Outgoing;
 use crate::pdu::{self, Delivery, Piece};

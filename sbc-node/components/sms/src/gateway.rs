@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::contract::WallClock;
-use sbc_core::sip::{Limits, parse};
+use sbc_contract::WallClock;
+use sbc_contract::sip::{Limits, parse};
 use sbc_table::Write;
 
 use crate::contract::{Input, Output, Standing, Status};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rand::Rng as _;
-use sbc_core::contract::{TEXT_SENDER_HEADER, TextFate, TextSender};
-use sbc_core::sip::{self, HeaderName, Message, Method};
+use sbc_contract::sip::{self, HeaderName, Message, Method};
+use sbc_contract::{TEXT_SENDER_HEADER, TextFate, TextSender};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 
 use crate::contract::{Origin, Output};

@@ -1,8 +1,8 @@
 //! A message between SIP and SMS: its row, and its forms as the body of a MESSAGE (RFC 3428, 3862, 5438).
 
 use sbc_config::interconnect::{Alphabet, NumberType};
-use sbc_core::contract::{RETURN_PATH_HEADER, TextContent, TextSender, TextWay};
-use sbc_core::sip::{HeaderName, Message, bare_user};
+use sbc_contract::sip::{HeaderName, Message, bare_user};
+use sbc_contract::{RETURN_PATH_HEADER, TextContent, TextSender, TextWay};
 use sbc_edge::cluster::keys::lookup;
 use sbc_files::time::Utc;
 use sbc_runtime::text_credit::TextDebit;
@@ -289,7 +289,7 @@ fn text_of<'b>(content_type: &'b str, body: &'b str) -> Option<(&'b str, Option<
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::sip::{Limits, parse};
+    use sbc_contract::sip::{Limits, parse};
 
     use super::*;
 

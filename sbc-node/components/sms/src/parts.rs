@@ -5,7 +5,7 @@
 //! it counts only if it fits the order of the new text and has been left alone for a while.
 
 use sbc_config::interconnect::Alphabet;
-use sbc_core::contract::TextFate;
+use sbc_contract::TextFate;
 use sbc_edge::cluster::keys::lookup;
 
 use crate::folders::{Folders, Joined, Parts, ROW_TTL, Verdict, WAITING_TTL};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rand::Rng as _;
-use sbc_core::contract::TextFate;
-use sbc_core::sip::Message;
+use sbc_contract::TextFate;
+use sbc_contract::sip::Message;
 
 use crate::contract::{Output, Request};
 use crate::folders::{Folders, ForUsers, Step};

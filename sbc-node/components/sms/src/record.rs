@@ -1,8 +1,8 @@
 //! The CDRs of texts. The id of one follows from its key, so a record that two holders write counts once.
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate};
-use sbc_core::sip::{escape_user, reason_phrase};
+use sbc_contract::call_id::CallId;
+use sbc_contract::sip::{escape_user, reason_phrase};
+use sbc_contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate};
 use sbc_edge::cluster::keys::lookup;
 
 use crate::contract::Output;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use sbc_config::interconnect::Receipts;
-use sbc_core::contract::TextFate;
+use sbc_contract::TextFate;
 use sbc_edge::cluster::keys::lookup;
 use sbc_table::{Row, Table};
 

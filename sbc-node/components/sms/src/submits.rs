@@ -5,7 +5,7 @@ use std::time::Duration;
 use rusmpp::CommandStatus;
 use sbc_base::backoff::Backoff;
 use sbc_config::interconnect::{BindMode, Receipts};
-use sbc_core::contract::TextFate;
+use sbc_contract::TextFate;
 use sbc_table::Write;
 
 use crate::folders::{Folders, Step, WAITING_TTL};

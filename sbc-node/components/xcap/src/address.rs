@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use sbc_core::registrar::RegistrarPolicy;
-use sbc_core::sip::{UriRef, percent_decode};
+use sbc_contract::registrar::RegistrarPolicy;
+use sbc_contract::sip::{UriRef, percent_decode};
 
 use crate::fault::Fault;
 use crate::selector::Selector;

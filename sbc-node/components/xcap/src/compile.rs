@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 
 use roxmltree::{Document, Node};
-use sbc_core::presence::rules::{Condition, Many, Names, Permissions, Rule, Rules};
-use sbc_core::presence::{PersonalLists, xml};
-use sbc_core::registrar::{RegistrarPolicy, Users};
+use sbc_contract::presence::rules::{Condition, Many, Names, Permissions, Rule, Rules};
+use sbc_contract::presence::{PersonalLists, xml};
+use sbc_contract::registrar::{RegistrarPolicy, Users};
 
 use crate::address::{Address, aor_in};
 use crate::schema::{handling, time_ms};

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use roxmltree::{NS_XML_URI, Node};
-use sbc_core::presence::xml;
+use sbc_contract::presence::xml;
 
 use crate::fault::Fault;
 use crate::selector::{Name, Selector, Terminal, unquoted};

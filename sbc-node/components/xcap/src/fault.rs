@@ -1,6 +1,6 @@
 //! The reasons why a request for a document fails, and their error documents (RFC 4825 §11).
 
-use sbc_core::presence::xml;
+use sbc_contract::presence::xml;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {

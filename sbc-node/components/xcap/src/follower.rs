@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::{Input, RegistrarConfig};
-use sbc_core::presence::rules::Rules;
-use sbc_core::presence::{PersonalLists, PresenceUpdate, RuleChanges};
-use sbc_core::registrar::{RegistrarPolicy, Users};
+use sbc_contract::presence::rules::Rules;
+use sbc_contract::presence::{PersonalLists, PresenceUpdate, RuleChanges};
+use sbc_contract::registrar::{RegistrarPolicy, Users};
+use sbc_contract::{Input, RegistrarConfig};
 use sbc_files::time::unix_ms;
 use sbc_runtime::driver::{Driver, Pace};
 use sbc_runtime::users::next_record;

@@ -1,7 +1,7 @@
 //! The properties that hold for any request and any document.
 
 use bytes::Bytes;
-use sbc_core::registrar::{RegistrarPolicy, Users};
+use sbc_contract::registrar::{RegistrarPolicy, Users};
 
 use crate::address::Address;
 use crate::compile::{Author, compile, compile_services};

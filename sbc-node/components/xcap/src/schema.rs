@@ -5,8 +5,8 @@
 use std::collections::HashSet;
 
 use roxmltree::Node;
-use sbc_core::presence::rules::Handling;
-use sbc_core::presence::xml;
+use sbc_contract::presence::rules::Handling;
+use sbc_contract::presence::xml;
 use sbc_files::time::days_until;
 
 use crate::fault::Fault;

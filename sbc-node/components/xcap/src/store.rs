@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sbc_cluster::Handle;
-use sbc_core::registrar::Users;
+use sbc_contract::registrar::Users;
 use sbc_runtime::driver::Inbox;
 use sbc_store::lasting_rows::LastingRows;
 use sbc_store::users::{self as stored, DOCUMENT_FOLDERS, Owner};

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use sbc_core::presence::PersonalLists;
-use sbc_core::presence::rules::{Condition, Handling, Many, Names, Permissions, Rule};
-use sbc_core::registrar::{RegistrarPolicy, Users};
+use sbc_contract::presence::PersonalLists;
+use sbc_contract::presence::rules::{Condition, Handling, Many, Names, Permissions, Rule};
+use sbc_contract::registrar::{RegistrarPolicy, Users};
 use sbc_kit::damaged;
 
 use crate::address::Address;

@@ -1,7 +1,7 @@
 //! The kinds of documents that the server has (RFC 4825 §5), and the one way to read them.
 
 use roxmltree::{Document, Node};
-use sbc_core::presence::xml;
+use sbc_contract::presence::xml;
 
 pub(crate) const CAPS: &str = "urn:ietf:params:xml:ns:xcap-caps";
 pub(crate) const LISTS: &str = "urn:ietf:params:xml:ns:resource-lists";

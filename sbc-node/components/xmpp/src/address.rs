@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 
 use data_encoding::HEXLOWER;
 use sbc_config::xmpp::XmppConfig;
-use sbc_core::contract::{RETURN_PATH_HEADER, user_of_return_path};
-use sbc_core::registrar::ANONYMOUS;
-use sbc_core::sip::{HeaderName, Message, escape_user};
+use sbc_contract::registrar::ANONYMOUS;
+use sbc_contract::sip::{HeaderName, Message, escape_user};
+use sbc_contract::{RETURN_PATH_HEADER, user_of_return_path};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 

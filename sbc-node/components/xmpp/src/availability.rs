@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use sbc_core::presence::{Document, xml};
+use sbc_contract::presence::{Document, xml};
 use serde::{Deserialize, Serialize};
 
 use crate::address::fingerprint;

@@ -12,7 +12,7 @@ use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_config::Config;
 use sbc_config::xmpp::XmppConfig;
-use sbc_core::net::Flow;
+use sbc_contract::net::Flow;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::Driver;
 use sbc_runtime::ports::{Origin, PeerKind, Port};

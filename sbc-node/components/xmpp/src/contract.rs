@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use sbc_core::contract::WallClock;
-use sbc_core::net::INTERNAL;
-use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method};
+use sbc_contract::WallClock;
+use sbc_contract::net::INTERNAL;
+use sbc_contract::sip::{Builder, HeaderName, MAX_FORWARDS, Method};
 use sbc_runtime::ports::Origin;
 use sbc_stream::ConnectionEvent;
 use sbc_table::{RowNews, Standing, Write};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use sbc_core::sip::Method;
+use sbc_contract::sip::Method;
 
 use crate::address::Pair;
 use crate::contract::Request;

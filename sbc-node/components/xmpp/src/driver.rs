@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use sbc_cluster::{Events, Handle};
 use sbc_config::xmpp::XmppConfig;
-use sbc_core::contract::Input as CoreInput;
-use sbc_core::ids::ShardHint;
+use sbc_contract::Input as CoreInput;
+use sbc_contract::ids::ShardHint;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::{Driver, Pace};

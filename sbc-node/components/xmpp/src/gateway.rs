@@ -4,7 +4,7 @@ use std::mem::{replace, take};
 use std::time::{Duration, Instant};
 
 use sbc_config::xmpp::XmppConfig;
-use sbc_core::sip::{Limits, Message, parse};
+use sbc_contract::sip::{Limits, Message, parse};
 use sbc_stream::ConnectionEvent;
 use sbc_table::RowNews;
 

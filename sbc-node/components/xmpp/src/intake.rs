@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::sip::{self, HeaderName, Message, Method, Params};
+use sbc_contract::sip::{self, HeaderName, Message, Method, Params};
 use sbc_runtime::ports::Origin;
 use sbc_table::Write;
 

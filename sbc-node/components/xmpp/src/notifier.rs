@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use sbc_core::sip::{HeaderName, Method};
+use sbc_contract::sip::{HeaderName, Method};
 
 use crate::availability::{Clients, PIDF, pidf};
 use crate::contract::Request;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use sbc_base::backoff::Backoff;
-use sbc_core::sip::{HeaderName, Message, Method};
+use sbc_contract::sip::{HeaderName, Message, Method};
 
 use crate::address::Pair;
 use crate::availability::{Availability, PIDF};

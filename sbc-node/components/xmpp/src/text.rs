@@ -1,7 +1,7 @@
 //! An instant message, and its forms on both sides (RFC 7572).
 
-use sbc_core::contract::TextContent;
-use sbc_core::sip::{HeaderName, Message};
+use sbc_contract::TextContent;
+use sbc_contract::sip::{HeaderName, Message};
 use serde::{Deserialize, Serialize};
 
 use crate::errors::{Condition, Refusal};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::{Sound, Sounds};
-use sbc_core::media::{AmrBand, AudioCodec, Mos};
-use sbc_core::routing::{Announcements, AudioPolicy, DtmfMode};
-use sbc_core::sdp::Codec;
+use sbc_contract::media::{AmrBand, AudioCodec, Mos};
+use sbc_contract::routing::{Announcements, AudioPolicy, DtmfMode};
+use sbc_contract::sdp::Codec;
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use sbc_bot_types::{
     BotProtocol, BotSettings, HostPattern, HttpMethod, Parameters, ScriptSettings, Tracks,
 };
-use sbc_core::routing::{Transfers, TrunkConfig};
+use sbc_contract::routing::{Transfers, TrunkConfig};
 use sbc_http::Url;
 use serde::Deserialize;
 use toml::Spanned;
@@ -297,7 +297,7 @@ fn is_account_sid(sid: &str) -> bool {
 }
 
 fn check_header(raw: &Bot, name: &str, value: &str) -> Result<(), &'static str> {
-    if !sbc_core::sip::is_token(name) {
+    if !sbc_contract::sip::is_token(name) {
         return Err("has no valid name");
     }
     if !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::LazyLock;
 
 use sbc_base::redact::{self, SECRET};
-use sbc_core::redact::is_secret_header;
+use sbc_contract::redact::is_secret_header;
 use toml::de::{DeTable, DeValue};
 
 use super::schema::{self, ANY_NAME, TextKey};
@@ -77,7 +77,7 @@ impl Concealer<'_> {
         }
         match self.secrecy {
             Secrecy::Url => redact::url(&shown),
-            Secrecy::Header => sbc_core::redact::uri(&shown).into_owned(),
+            Secrecy::Header => sbc_contract::redact::uri(&shown).into_owned(),
             Secrecy::Whole => SECRET.to_owned(),
         }
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
-use sbc_core::contract::CallPolicy;
-use sbc_core::routing::AdmissionConfig;
+use sbc_contract::CallPolicy;
+use sbc_contract::routing::AdmissionConfig;
 use toml::Spanned;
 
 use super::documents::Version;
@@ -146,7 +146,7 @@ fn file_config(
         trunk.translate_in.iter().any(|rule| rule.replace.get_ref().starts_with('+'))
     });
     cx.with_plus = with_plus.map(|trunk| trunk.name.get_ref().clone()).collect();
-    let mut routing = sbc_core::routing::RoutingConfig {
+    let mut routing = sbc_contract::routing::RoutingConfig {
         trunks,
         classes: class::convert(cx, file),
         admission: AdmissionConfig {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::routing::Deck;
+use sbc_contract::routing::Deck;
 use sbc_files::tables::Faults;
 use sbc_policy::decks::{self, DeckSource, Digest};
 use toml::Spanned;

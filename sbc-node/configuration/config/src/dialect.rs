@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sbc_core::routing::{CallerHeader, Dialect, OwnUser, SessionTimerMode, TrunkConfig};
-use sbc_core::sip::UriRef;
+use sbc_contract::routing::{CallerHeader, Dialect, OwnUser, SessionTimerMode, TrunkConfig};
+use sbc_contract::sip::UriRef;
 use toml::Spanned;
 
 use super::convert::Context;

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
-use sbc_core::routing::{RouteConfig, RouteTarget};
+use sbc_contract::routing::{RouteConfig, RouteTarget};
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 

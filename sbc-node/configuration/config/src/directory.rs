@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::net::InterfaceId;
-use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig, TrunkConfig};
+use sbc_contract::net::InterfaceId;
+use sbc_contract::routing::{RouteConfig, RouteTarget, RoutingConfig, TrunkConfig};
 
 type Interfaces = HashSet<InterfaceId>;
 

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_base::cidr::Cidr;
-use sbc_core::fleet::{Cell, FRONT_TRUNK, Fleet, Keys, Role, trunk_of_cell};
-use sbc_core::net::{Host, Interface, Listener, Mode, Transport};
-use sbc_core::routing::{FailoverPolicy, Peer, PostDialLimit, ProbePolicy, Source, TrunkConfig};
+use sbc_contract::fleet::{Cell, FRONT_TRUNK, Fleet, Keys, Role, trunk_of_cell};
+use sbc_contract::net::{Host, Interface, Listener, Mode, Transport};
+use sbc_contract::routing::{
+    FailoverPolicy, Peer, PostDialLimit, ProbePolicy, Source, TrunkConfig,
+};
 use serde::Deserialize;
 use toml::Spanned;
 

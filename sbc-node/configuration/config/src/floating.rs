@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sbc_core::net::{Host, Interface};
-use sbc_core::routing::RoutingConfig;
+use sbc_contract::net::{Host, Interface};
+use sbc_contract::routing::RoutingConfig;
 use toml::Spanned;
 
 use super::convert::Context;

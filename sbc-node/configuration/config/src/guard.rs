@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::{Cidr, Networks};
-use sbc_core::guard::{
+use sbc_contract::guard::{
     Access, AccessList, AccessRule, Algorithm, Countries, Country, CountryRule, DictionaryConfig,
     FraudProfile, GuardConfig, OverloadConfig, PikeConfig, RateKey, RateLimit, Scanners, Threshold,
     Zone,
 };
-use sbc_core::routing::{CallerLimit, CallsBy, RoutingConfig, TrunkConfig};
-use sbc_core::sip::unescaped;
+use sbc_contract::routing::{CallerLimit, CallsBy, RoutingConfig, TrunkConfig};
+use sbc_contract::sip::unescaped;
 use sbc_lists::{bans, scanners};
 use toml::Spanned;
 
@@ -124,7 +124,7 @@ fn scanners(cx: &mut Context<'_>, raw: &raw::Guard) -> Option<Arc<Scanners>> {
         if own.is_empty() {
             return Scanners::usual();
         }
-        all.extend(sbc_core::guard::built_in());
+        all.extend(sbc_contract::guard::built_in());
     }
     all.extend(own.iter().map(|(line, field, regex)| (*line, field.as_str(), regex.as_str())));
     if all.is_empty() {
@@ -417,7 +417,7 @@ pub(super) fn callers(cx: &mut Context<'_>, file: &raw::File) -> Vec<CallerLimit
 }
 
 /// Adds the users that limits name by an alias. Their calls are counted under their first address.
-pub(super) fn resolve_aliases(limits: &mut [CallerLimit], users: &sbc_core::registrar::Users) {
+pub(super) fn resolve_aliases(limits: &mut [CallerLimit], users: &sbc_contract::registrar::Users) {
     for limit in limits {
         let CallsBy::User(names) = &mut limit.by else { continue };
         let aliases = names.iter().filter(|name| users.resolve(name) != &***name);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::{AddressPolicy, Dscp, Learning, MediaAddr, MediaInterface};
-use sbc_core::net::{Host, Interface, InterfaceId, Listener, Transport};
+use sbc_contract::net::{Host, Interface, InterfaceId, Listener, Transport};
 use toml::Spanned;
 
 use super::convert::Context;

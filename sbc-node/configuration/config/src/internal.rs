@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
-use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
-use sbc_core::routing::TrunkConfig;
+use sbc_contract::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
+use sbc_contract::routing::TrunkConfig;
 pub(super) use sbc_record::peers::peer_of;
 use sbc_record::peers::{InternalPeer, PeerKind, PeerNames, address_of};
 
@@ -91,7 +91,7 @@ pub(super) fn keys_of_peers(
         ("phones", super::registrar::domain(file, trunk.name.get_ref()).is_some()),
         ("media-security", trunk.media_security.is_some()),
         ("media-family", !matches!(trunk.media_family, raw::MediaFamily::Auto)),
-        ("dtmf", trunk.dtmf != sbc_core::routing::DtmfMode::Auto),
+        ("dtmf", trunk.dtmf != sbc_contract::routing::DtmfMode::Auto),
         ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
     ];
     keys.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
@@ -117,7 +117,7 @@ pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterfa
         id,
         name: INTERFACE.into(),
         realm: INTERFACE.into(),
-        mode: sbc_core::net::Mode::B2bua,
+        mode: sbc_contract::net::Mode::B2bua,
         listeners: vec![listener],
         media: true,
         media_groups: vec![0],

@@ -87,11 +87,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::ProxyKey;
-use sbc_core::digest::NonceKey;
-use sbc_core::ids::HintKey;
-use sbc_core::registrar::GruuKey;
-use sbc_core::routing::{BuildError, RouteTarget, Table};
+use sbc_contract::ProxyKey;
+use sbc_contract::digest::NonceKey;
+use sbc_contract::ids::HintKey;
+use sbc_contract::registrar::GruuKey;
+use sbc_contract::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
 pub use console::{ConsoleConfig, OidcConfig};
@@ -123,16 +123,16 @@ pub struct Config {
     /// Value of the SBC's `Server` and `User-Agent` headers.
     pub product: Arc<str>,
     /// Signalling interfaces, sorted by name. A name that the running node knows keeps its id.
-    pub interfaces: Vec<sbc_core::net::Interface>,
+    pub interfaces: Vec<sbc_contract::net::Interface>,
     /// TLS, trusted load balancers and web origins of each interface. Every load builds them again,
     /// so that renewed certificates take effect.
     pub connection_policies: hashbrown::HashMap<
-        sbc_core::net::InterfaceId,
+        sbc_contract::net::InterfaceId,
         Arc<sbc_edge::transport::connection_policy::ConnectionPolicy>,
     >,
-    pub calls: sbc_core::contract::CallPolicy,
+    pub calls: sbc_contract::CallPolicy,
     /// Trunks, groups, routes and admission, checked: a routing table builds from them.
-    pub routing: sbc_core::routing::RoutingConfig,
+    pub routing: sbc_contract::routing::RoutingConfig,
     /// The checks that raise no alarm, by the name of the trunk.
     pub muted_alarms: hashbrown::HashMap<String, Vec<CallCheck>>,
     /// The thresholds of alarms that differ from the defaults, by the name of the trunk.
@@ -142,7 +142,7 @@ pub struct Config {
     /// The origins of the rate decks in files.
     pub decks: decks::DeckFiles,
     /// Changes of the messages of trunks.
-    pub rules: sbc_core::rules::Rules,
+    pub rules: sbc_contract::rules::Rules,
     pub script: Option<sbc_policy::script::ScriptConfig>,
     /// Signs statements about callers, if configured.
     pub signer: Option<sbc_policy::stir::KeyRingConfig>,
@@ -152,23 +152,23 @@ pub struct Config {
     pub speech: Option<SpeechConfig>,
     pub interconnect: interconnect::InterconnectConfig,
     pub xmpp: Vec<xmpp::XmppConfig>,
-    pub guard: sbc_core::guard::GuardConfig,
+    pub guard: sbc_contract::guard::GuardConfig,
     pub ban_set: BanSetConfig,
-    pub overload: sbc_core::guard::OverloadConfig,
+    pub overload: sbc_contract::guard::OverloadConfig,
     /// Timers and bounds of the transaction layer.
-    pub transactions: sbc_core::transaction::Config,
+    pub transactions: sbc_contract::transaction::Config,
     /// `None` when the file has no `[registrar]`.
-    pub registrar: Option<sbc_core::contract::RegistrarConfig>,
+    pub registrar: Option<sbc_contract::RegistrarConfig>,
     /// The TURN servers of browsers.
     pub turn: Option<TurnConfig>,
     /// BLF, presence, MWI and stored messages; `None` when the file has no `[presence]`.
-    pub presence: Option<sbc_core::presence::Policy>,
+    pub presence: Option<sbc_contract::presence::Policy>,
     /// The sources of the registrar's users.
     pub users: Option<sbc_policy::users::Source>,
     /// The database or the RADIUS servers that know further users.
     pub lookup: Option<sbc_policy::users::lookup::LookupConfig>,
     /// Limits of the SIP parser.
-    pub sip_limits: sbc_core::sip::Limits,
+    pub sip_limits: sbc_contract::sip::Limits,
     pub media: media_anchor::config::Config,
     pub kernel: media_anchor::kernel::KernelMode,
     /// Network devices for the kernel relay, besides those that have the media addresses.
@@ -269,8 +269,8 @@ impl Config {
         running: Option<&Table>,
         keys: &Keys,
         now: Instant,
-    ) -> Result<sbc_core::contract::Config, Vec<BuildError>> {
-        Ok(sbc_core::contract::Config {
+    ) -> Result<sbc_contract::Config, Vec<BuildError>> {
+        Ok(sbc_contract::Config {
             product: self.product.clone(),
             interfaces: self.interfaces.clone(),
             calls: self.calls.clone(),
@@ -284,7 +284,7 @@ impl Config {
             limits: self.sip_limits,
             presence: self.presence.clone().map(|policy| {
                 let replicated = keys.node.is_some();
-                Arc::new(sbc_core::presence::Policy { replicated, ..policy })
+                Arc::new(sbc_contract::presence::Policy { replicated, ..policy })
             }),
             hint_key: keys.hint,
             proxy_key: keys.proxy.clone(),
@@ -352,8 +352,8 @@ impl Keys {
     /// Puts the keys into a registrar's configuration, for the shards.
     pub fn add_to(
         &self,
-        mut registrar: sbc_core::contract::RegistrarConfig,
-    ) -> sbc_core::contract::RegistrarConfig {
+        mut registrar: sbc_contract::RegistrarConfig,
+    ) -> sbc_contract::RegistrarConfig {
         let mut policy = (*registrar.policy).clone();
         if let Some(auth) = &mut policy.auth {
             auth.key = self.nonce.clone();
@@ -385,7 +385,7 @@ impl Config {
 
     /// Whether the node is a proxy on any interface.
     pub fn has_proxy(&self) -> bool {
-        self.interfaces.iter().any(|interface| interface.mode == sbc_core::net::Mode::Proxy)
+        self.interfaces.iter().any(|interface| interface.mode == sbc_contract::net::Mode::Proxy)
     }
 
     /// The file with the key of the proxy; `None` if the node needs none, or gets it from its cluster.
@@ -469,7 +469,7 @@ pub struct TransportConfig {
 /// `[log]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// A `tracing` filter: `info`, or `info,sbc_core::b2bua=debug`.
+    /// A `tracing` filter: `info`, or `info,sbc_b2bua=debug`.
     pub level: String,
     pub format: LogFormat,
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sbc_core::registrar::RemotePolicy;
+use sbc_contract::registrar::RemotePolicy;
 use serde::Deserialize;
 use toml::Spanned;
 

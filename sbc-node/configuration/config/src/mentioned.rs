@@ -10,10 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use sbc_base::cidr::is_private;
-use sbc_core::contract::ResolveError;
-use sbc_core::net::{Host, Interface};
-use sbc_core::routing::RoutingConfig;
-use sbc_core::sdp::{AddressClass, address_class};
+use sbc_contract::ResolveError;
+use sbc_contract::net::{Host, Interface};
+use sbc_contract::routing::RoutingConfig;
+use sbc_contract::sdp::{AddressClass, address_class};
 use sbc_edge::resolve::unresolved::why;
 use sbc_edge::resolve::{Key, Usable, dns};
 use toml::Spanned;

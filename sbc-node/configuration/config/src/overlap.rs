@@ -4,8 +4,8 @@
 //! A later route is compared only with those that are filed under a value that it matches too.
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::routing::{PrefixTable, RouteConfig, RouteMatch, RouteTarget, UserMatch};
-use sbc_core::sip::Method;
+use sbc_contract::routing::{PrefixTable, RouteConfig, RouteMatch, RouteTarget, UserMatch};
+use sbc_contract::sip::Method;
 
 use super::directory::Directory;
 use super::route::{ROUTED, WITH_EVENT};

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::routing::{Number, RoutingConfig};
+use sbc_contract::routing::{Number, RoutingConfig};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use toml::Spanned;

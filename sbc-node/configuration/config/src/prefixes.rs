@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use regex::Regex;
-use sbc_core::routing::{
+use sbc_contract::routing::{
     MAX_PREFIX_LEN, PrefixEntry, PrefixTable, PrefixTarget, RowTerms, Schedule, TargetList,
 };
 use sbc_files::tables::{Faults, Form, Row, Text, codes, is_list_separator, number, read_rows};

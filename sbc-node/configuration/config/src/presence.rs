@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::contract::CallPolicy;
-use sbc_core::presence::rules::Handling;
-use sbc_core::presence::{Lists, MessagePolicy, Policy};
-use sbc_core::registrar::RegistrarPolicy;
+use sbc_contract::CallPolicy;
+use sbc_contract::presence::rules::Handling;
+use sbc_contract::presence::{Lists, MessagePolicy, Policy};
+use sbc_contract::registrar::RegistrarPolicy;
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sbc_core::registrar::PushPolicy;
+use sbc_contract::registrar::PushPolicy;
 use sbc_policy::services::push::PushConfig;
 use serde::Deserialize;
 use toml::Spanned;

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use media_anchor::config::BypassMode;
 use media_anchor::kernel::KernelMode;
-use sbc_core::net::Mode;
-use sbc_core::routing::UnknownSource;
+use sbc_contract::net::Mode;
+use sbc_contract::routing::UnknownSource;
 use sbc_edge::cluster::config::{FailoverMode, OnQuorumLoss};
 use serde::Deserialize;
 use toml::Spanned;
@@ -426,7 +426,7 @@ pub(super) struct Cdr {
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Log {
     /// `error`, `warn`, `info`, `debug`, `trace` or `off`, also per module:
-    /// `"info,sbc_core::b2bua=debug"`. Syslog level names also work. Default: `"info"`.
+    /// `"info,sbc_b2bua=debug"`. Syslog level names also work. Default: `"info"`.
     pub(super) level: Option<Spanned<String>>,
     /// `"pretty"` or `"json"`. Default: `"pretty"`.
     pub(super) format: LogFormat,

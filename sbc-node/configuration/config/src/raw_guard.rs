@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use sbc_core::guard::{Access, OverLimit, PikeMode, RateKey};
+use sbc_contract::guard::{Access, OverLimit, PikeMode, RateKey};
 use serde::Deserialize;
 use toml::Spanned;
 

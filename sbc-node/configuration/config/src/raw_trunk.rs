@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use sbc_core::media::Latch;
-use sbc_core::routing::{
+use sbc_contract::media::Latch;
+use sbc_contract::routing::{
     CallerHeader, DialledHeader, Diversions, DtmfMode, EarlyMedia, FaxMode, Field, Hold,
     MediaSecurity, PreconditionMode, RecordMode, RedirectExtra, Redirects, SessionTimerMode,
     Strategy, Transfers,
@@ -409,7 +409,7 @@ pub(super) struct Probe {
 
 impl Default for Probe {
     fn default() -> Probe {
-        let p = sbc_core::routing::ProbePolicy::default();
+        let p = sbc_contract::routing::ProbePolicy::default();
         Probe {
             interval: Span(p.interval),
             timeout: Span(p.timeout),

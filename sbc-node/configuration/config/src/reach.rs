@@ -5,8 +5,8 @@
 //! `check` refuses. `route_check/` warns of the calls that miss their aim in the whole table.
 
 use hashbrown::HashMap;
-use sbc_core::net::Mode;
-use sbc_core::routing::{RouteTarget, RoutingConfig};
+use sbc_contract::net::Mode;
+use sbc_contract::routing::{RouteTarget, RoutingConfig};
 
 use super::convert::Context;
 use super::directory::Directory;

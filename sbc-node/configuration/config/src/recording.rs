@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use sbc_core::routing::{
+use sbc_contract::routing::{
     MediaSecurity, RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig,
     RoutingConfig,
 };

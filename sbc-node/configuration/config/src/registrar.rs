@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use sbc_core::charging_vector::ChargingVector;
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::digest::{Algorithm, NonceKey};
-use sbc_core::registrar::{
+use sbc_contract::RegistrarConfig;
+use sbc_contract::charging_vector::ChargingVector;
+use sbc_contract::digest::{Algorithm, NonceKey};
+use sbc_contract::registrar::{
     AuthPolicy, ChangedSettings, DomainAliases, Ephemeral, FeatureCodes, Flows, Keepalive,
     KeepaliveKind, Overflow, RegistrarPolicy, Replays, SpeedDials, UpstreamMode, UpstreamPolicy,
     Users,
 };
-use sbc_core::routing::{CoreRegistrar, ImsPolicy, TrunkConfig};
-use sbc_core::sip::{HeaderName, Method, UriRef};
+use sbc_contract::routing::{CoreRegistrar, ImsPolicy, TrunkConfig};
+use sbc_contract::sip::{HeaderName, Method, UriRef};
 use serde::Deserialize;
 use toml::Spanned;
 

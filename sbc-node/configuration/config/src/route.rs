@@ -8,13 +8,13 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Networks;
-use sbc_core::net::Mode;
-use sbc_core::routing::{
+use sbc_contract::net::Mode;
+use sbc_contract::routing::{
     BuildErrorKind, GroupConfig, Item, Member, PrefixTable, RedirectExtra, RedirectWith,
     RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Schedule, Strategy, Table, TrunkConfig,
     UserMatch,
 };
-use sbc_core::sip::{Method, is_token, unescaped};
+use sbc_contract::sip::{Method, is_token, unescaped};
 use toml::Spanned;
 
 use super::convert::Context;

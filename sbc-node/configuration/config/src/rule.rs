@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
-use sbc_core::net::Mode;
-use sbc_core::redact::is_secret_header;
-use sbc_core::routing::{HeaderPolicy, RoutingConfig};
-use sbc_core::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
-use sbc_core::sip::{Method, is_token};
+use sbc_contract::net::Mode;
+use sbc_contract::redact::is_secret_header;
+use sbc_contract::routing::{HeaderPolicy, RoutingConfig};
+use sbc_contract::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
+use sbc_contract::sip::{Method, is_token};
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -1,6 +1,6 @@
 //! Days and hours, as routes, queues and prefix files write them.
 
-use sbc_core::routing::Schedule;
+use sbc_contract::routing::Schedule;
 use toml::Spanned;
 
 use super::convert::Context;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use sbc_core::routing::{
+use sbc_contract::routing::{
     Number, NumberList, NumberPattern, NumberSet, ScreenAction, ScreenConditions, ScreenRule,
     TrunkConfig,
 };
-use sbc_core::stir::{Attestation, AttestationPolicy};
+use sbc_contract::stir::{Attestation, AttestationPolicy};
 use sbc_policy::screening_lists::{CountryCodes, LISTS};
 use serde::Deserialize;
 use toml::Spanned;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::{InterfaceId, Transport};
+use sbc_contract::net::{InterfaceId, Transport};
 use sbc_edge::transport::connection_policy::ConnectionPolicy;
 use sbc_edge::transport::revocation::Policy;
 use sbc_edge::transport::tls::{ClientAuth, ClientCertificate, Demand, Profile, ServerRule, Spec};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
-use sbc_core::routing::RoutingConfig;
+use sbc_contract::routing::RoutingConfig;
 use serde::Deserialize;
 use toml::Spanned;
 

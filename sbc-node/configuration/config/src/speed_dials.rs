@@ -1,6 +1,6 @@
 //! Files of short numbers: `user,dialled,number`, as spreadsheets save them.
 
-use sbc_core::registrar::SpeedDials;
+use sbc_contract::registrar::SpeedDials;
 use sbc_files::tables::{Faults, Form, Text, number, read_rows};
 
 const FORM: Form = Form {

@@ -95,8 +95,8 @@ pub(super) fn keys(cx: &mut Context<'_>, file: &raw::File) -> Option<KeyRingConf
         cx.problem(trunk.name.span(), "signed needs key and certificate in [stir]");
     }
     let extras = file.route.iter().flat_map(|route| &route.get_ref().redirect_with);
-    for extra in
-        extras.filter(|extra| *extra.get_ref() != sbc_core::routing::RedirectExtra::RoutingNumber)
+    for extra in extras
+        .filter(|extra| *extra.get_ref() != sbc_contract::routing::RedirectExtra::RoutingNumber)
     {
         cx.problem(extra.span(), "a signature needs key and certificate in [stir]");
     }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sbc_core::net::{Interface, InterfaceId, Listener};
-use sbc_core::stir::Signer;
+use sbc_contract::net::{Interface, InterfaceId, Listener};
+use sbc_contract::stir::Signer;
 
 use crate::{Config, Keys};
 
 /// Parts of the shards' configuration that live longer than one reload, or are read from files.
 #[derive(Default)]
 pub struct Made {
-    pub script: Option<Arc<dyn sbc_core::script::Source>>,
+    pub script: Option<Arc<dyn sbc_contract::script::Source>>,
     pub signer: Option<Arc<dyn Signer>>,
 }
 
@@ -22,10 +22,10 @@ pub struct Made {
 /// Every reason why the routing does not build.
 pub fn core_config(
     config: &Config,
-    previous: Option<&sbc_core::contract::Config>,
+    previous: Option<&sbc_contract::Config>,
     keys: &Keys,
     made: Made,
-) -> Result<sbc_core::contract::Config, Vec<String>> {
+) -> Result<sbc_contract::Config, Vec<String>> {
     let core = config.core(previous.map(|p| &*p.routing), keys, Instant::now());
     let mut core =
         core.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<String>>())?;
@@ -91,15 +91,15 @@ pub fn same_socket(a: &Listener, b: &Listener) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     fn listener(port: u16) -> Listener {
-        sbc_core::fixtures::listener(Transport::Udp, ([192, 0, 2, 1], port).into())
+        sbc_contract::fixtures::listener(Transport::Udp, ([192, 0, 2, 1], port).into())
     }
 
     fn interface(id: u16, name: &str, ports: &[u16]) -> Interface {
         let listeners = ports.iter().map(|p| listener(*p)).collect();
-        Interface { large_by_tcp: true, ..sbc_core::fixtures::interface(id, name, listeners) }
+        Interface { large_by_tcp: true, ..sbc_contract::fixtures::interface(id, name, listeners) }
     }
 
     fn shown(interfaces: &[Interface]) -> Vec<(u16, Vec<(u16, bool)>)> {

@@ -1,8 +1,8 @@
 //! Checks the users and tenants that routes and bots name, and that no name or number belongs to two parties.
 
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::names::{Claim, Names, Role};
-use sbc_core::registrar::{RegistrarPolicy, is_public_number};
+use sbc_contract::RegistrarConfig;
+use sbc_contract::names::{Claim, Names, Role};
+use sbc_contract::registrar::{RegistrarPolicy, is_public_number};
 use toml::Spanned;
 
 use super::bot::Bot;

@@ -1,7 +1,7 @@
 //! Tests with whole files: the common case, everything wrong at once, differences.
 
-use sbc_core::net::Host;
-use sbc_core::routing::{RouteTarget, Strategy};
+use sbc_contract::net::Host;
+use sbc_contract::routing::{RouteTarget, Strategy};
 
 use super::*;
 
@@ -397,13 +397,13 @@ concurrent = [5, 10]
     let c = check_with(&text, dir.path()).unwrap();
     let trusted: Vec<String> = c.guard.trusted.iter().map(ToString::to_string).collect();
     assert_eq!(trusted, ["10.0.0.20", "172.16.0.0/12", "198.51.100.0/24"]);
-    let evil = sbc_core::guard::Fingerprint { user_agent: b"EVIL", ..Default::default() };
+    let evil = sbc_contract::guard::Fingerprint { user_agent: b"EVIL", ..Default::default() };
     assert!(c.guard.scanners.as_ref().unwrap().matches(&evil));
     assert_eq!((c.guard.ban_for, c.guard.access[0].rules.len()), (None, 0));
     assert_eq!(c.guard.access[1].rules.len(), 2);
     let limit = &c.guard.limits[0];
-    assert_eq!(limit.key, sbc_core::guard::RateKey::Prefix(4));
-    assert!(matches!(limit.algorithm, sbc_core::guard::Algorithm::Bucket { burst: 3, .. }));
+    assert_eq!(limit.key, sbc_contract::guard::RateKey::Prefix(4));
+    assert!(matches!(limit.algorithm, sbc_contract::guard::Algorithm::Bucket { burst: 3, .. }));
     assert_eq!(c.guard.fraud[0].concurrent.critical, Some(10));
 
     let text = format!(
@@ -712,7 +712,7 @@ fn a_registrar_with_users() {
     let config = good(&text);
     assert!(!format!("{:?}", config.document).contains(&md5), "secrets stay inside");
     let trunk = config.routing.trunks.iter().find(|t| &*t.name == "phones").unwrap();
-    assert!(trunk.users && trunk.symmetric && trunk.latch == sbc_core::media::Latch::Force);
+    assert!(trunk.users && trunk.symmetric && trunk.latch == sbc_contract::media::Latch::Force);
     assert_eq!(&*trunk.peers[0].host, "example.com");
     let registrar = config.registrar.unwrap();
     assert_eq!(registrar.policy.contacts_max, 3);
@@ -785,7 +785,7 @@ fn a_stun_server_has_whole_addresses_of_its_own() {
     assert!(changes.len() == 1 && changes[0].restart, "{changes:?}");
     let of = |text: &str| good(&format!("{MINIMAL}{PHONES}{text}")).registrar.unwrap();
     let stun = of("keepalive = \"stun\"\nkeepalive-longest = \"5m\"\n").policy.keepalive.unwrap();
-    assert_eq!(stun.kind, sbc_core::registrar::KeepaliveKind::Stun);
+    assert_eq!(stun.kind, sbc_contract::registrar::KeepaliveKind::Stun);
 }
 
 #[test]

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_base::secret::Secret;
-use sbc_core::charging_vector::ChargingVector;
-use sbc_core::media::Latch;
-use sbc_core::net::{Host, InterfaceId, Listener, Transport};
-use sbc_core::routing::{
+use sbc_contract::charging_vector::ChargingVector;
+use sbc_contract::media::Latch;
+use sbc_contract::net::{Host, InterfaceId, Listener, Transport};
+use sbc_contract::routing::{
     AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, PostDialLimit,
     ProbePolicy, RegisterConfig, SessionTimerMode, SessionTimerPolicy, Transfers, Translation,
     TrunkConfig, VectorPolicy,
 };
-use sbc_core::stir::{Attestation, AttestationPolicy};
+use sbc_contract::stir::{Attestation, AttestationPolicy};
 use toml::Spanned;
 
 use super::convert::Context;
@@ -176,7 +176,7 @@ fn one(
         max_kbps: raw.max_kbps,
         is_prepaid: raw.prepaid,
         reports_failed_texts: raw.xmpp.is_some(),
-        direct_media: sbc_core::routing::DirectMedia {
+        direct_media: sbc_contract::routing::DirectMedia {
             zone: text(&raw.direct_media).filter(|zone| !zone.is_empty()),
             is_for_one_nat: raw.direct_media_behind_nat,
         },
@@ -468,7 +468,7 @@ fn register(
         aor: default.aor,
     };
     let uri = |text: &str| {
-        let parsed = sbc_core::sip::UriRef::parse(text);
+        let parsed = sbc_contract::sip::UriRef::parse(text);
         parsed.is_ok_and(|u| u.is_sip() && u.params().iter().next().is_none())
     };
     let named = config.aor.split_once('@').is_some_and(|(user, _)| !user.is_empty());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::registrar::{APPEARANCES_MAX, RegistrarPolicy, User, UserSettings, Users};
+use sbc_contract::registrar::{APPEARANCES_MAX, RegistrarPolicy, User, UserSettings, Users};
 use sbc_lists::users::{RING_S, Row};
 use sbc_policy::users::Source;
 use serde::Deserialize;

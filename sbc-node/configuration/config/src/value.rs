@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::{Host, Transport};
-use sbc_core::routing::Source;
+use sbc_contract::net::{Host, Transport};
+use sbc_contract::routing::Source;
 use serde::Deserialize;
 use serde::de::{self, Deserializer, Visitor};
 
@@ -253,7 +253,7 @@ impl Pattern {
         let escapes = compiled("%[0-9A-Fa-f]{2}");
         let plain = |found: &regex::Captures<'_>| {
             let escape = found.get(0).map_or("", |escape| escape.as_str());
-            match sbc_core::sip::unescaped(escape) {
+            match sbc_contract::sip::unescaped(escape) {
                 same if same == escape => same.into_owned(),
                 plain => regex::escape(&plain),
             }

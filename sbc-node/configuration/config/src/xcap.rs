@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use sbc_core::presence::Policy;
-use sbc_core::registrar::RegistrarPolicy;
+use sbc_contract::presence::Policy;
+use sbc_contract::registrar::RegistrarPolicy;
 use sbc_files::certificate::CertificateSource;
 use serde::Deserialize;
 use toml::Spanned;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use sbc_base::secret::Secret;
-use sbc_core::registrar::RegistrarPolicy;
+use sbc_contract::registrar::RegistrarPolicy;
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_bot_types::{NotCalled, OutgoingCall, call_id_of};
-use sbc_core::b2bua::{CallState, CallSummary, Control, Dial, NotDialled, Obstacle, Prompt};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Command as CoreCommand, DtmfDigits, Input, RecordingAction};
-use sbc_core::media::Side;
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::Side;
+use sbc_contract::{
+    CallState, CallSummary, Command as CoreCommand, Control, Dial, DtmfDigits, Input, NotDialled,
+    Obstacle, Prompt, RecordingAction,
+};
 use sbc_edge::telemetry::trace::Watched;
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
@@ -352,7 +354,7 @@ async fn start_for_bot(
         }
         NotCalled::Refused { .. } => Status::failed_precondition(why.to_string()),
     })?;
-    let to = sbc_core::redact::uri(&to);
+    let to = sbc_contract::redact::uri(&to);
     tracing::info!(call = %id, %trunk, %to, "a call of a bot was started through the API");
     Ok(pb::StartCallReply { id })
 }

@@ -9,7 +9,7 @@ use sbc_cloud::steward::GroupReport;
 use sbc_cloud::{Notes, Peers};
 use sbc_cluster::{Next, NodeId, Tables};
 use sbc_config::Config;
-use sbc_core::routing::Peer;
+use sbc_contract::routing::Peer;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_runtime::Context;

@@ -3,16 +3,16 @@
 use std::time::Instant;
 
 use sbc_config::Problem;
-use sbc_core::b2bua::{CallState, CallSummary, LegSummary};
-use sbc_core::media::{SideStats, StreamStats};
-use sbc_core::routing::{PeerHealth, Registration, Trunk};
+use sbc_contract::media::{SideStats, StreamStats};
+use sbc_contract::routing::{PeerHealth, Registration, Trunk};
+use sbc_contract::{CallState, CallSummary, LegSummary};
 use sbc_proto::admin::v1 as pb;
 use sbc_record::peers::{PeerNames, is_internal};
 
 use crate::peers;
 
 /// One message of a live ladder.
-pub(crate) fn trace(names: &PeerNames, trace: &sbc_core::contract::Trace) -> pb::TraceEvent {
+pub(crate) fn trace(names: &PeerNames, trace: &sbc_contract::Trace) -> pb::TraceEvent {
     let mut event = sbc_runtime::history::events::trace(trace);
     peers::name_event(names, &mut event);
     event

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::b2bua::{CallState, CallSummary};
+use sbc_contract::{CallState, CallSummary};
 use sbc_edge::telemetry::events::{KINDS, LiveEvent, WITH_DTMF, WatchItem, Watcher};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;

@@ -274,7 +274,7 @@ pub(crate) async fn stored_call(
     }
     // A node of an earlier release may have stored the ladder, with more secrets in it.
     for event in &mut reply.ladder {
-        event.message = sbc_core::redact::message(&event.message);
+        event.message = sbc_contract::redact::message(&event.message);
     }
     Ok(reply)
 }

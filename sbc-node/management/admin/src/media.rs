@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::b2bua::CallSummary;
+use sbc_contract::CallSummary;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::media_server::Media;
 use sbc_runtime::Context;

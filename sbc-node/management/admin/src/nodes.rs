@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_base::metrics::number;
-use sbc_core::contract::{Command as CoreCommand, Input};
+use sbc_contract::{Command as CoreCommand, Input};
 use sbc_edge::telemetry::exposition::without_exemplar;
 use sbc_edge::telemetry::metrics::ProcessUse;
 use sbc_files::time::unix_ms;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::Sounds;
-use sbc_core::b2bua::{DIGITS_MAX, Prompt};
-use sbc_core::media::Digit;
+use sbc_contract::media::Digit;
+use sbc_contract::{DIGITS_MAX, Prompt};
 use sbc_proto::admin::v1 as pb;
 use tonic::Status;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sbc_core::call_id::CallId;
-use sbc_core::queues::{Address, AgentChange, Queue};
+use sbc_contract::call_id::CallId;
+use sbc_contract::queues::{Address, AgentChange, Queue};
 use sbc_export::queues::Tally;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;

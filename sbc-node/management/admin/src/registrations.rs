@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sbc_core::guard::LatestRefusal;
-use sbc_core::media::Anchor;
-use sbc_core::presence::Mwi;
-use sbc_core::registrar::{AorRecord, BindingRecord, Registration};
+use sbc_contract::guard::LatestRefusal;
+use sbc_contract::media::Anchor;
+use sbc_contract::presence::Mwi;
+use sbc_contract::registrar::{AorRecord, BindingRecord, Registration};
 use sbc_files::names::Filter;
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;
@@ -58,7 +58,7 @@ fn import_outcome(reply: &pb::ImportRegistrationsReply) -> ChangeOutcome {
 fn convert(context: &Context, shard: usize, registration: Registration) -> pb::Registration {
     let mut shown = exported(context, shard, registration);
     for contact in &mut shown.contacts {
-        contact.uri = sbc_core::redact::uri(&contact.uri).into_owned();
+        contact.uri = sbc_contract::redact::uri(&contact.uri).into_owned();
     }
     shown
 }
@@ -172,7 +172,7 @@ fn record(context: &Context, registration: &pb::Registration, now_ms: u64) -> Op
             .listeners
             .iter()
             .find(|l| l.transport.to_string() == c.transport && !l.retired)?;
-        let uri = sbc_core::sip::UriRef::parse(&c.uri).ok().filter(|u| u.is_sip());
+        let uri = sbc_contract::sip::UriRef::parse(&c.uri).ok().filter(|u| u.is_sip());
         uri?;
         bindings.push(BindingRecord {
             contact: c.uri.as_str().into(),
@@ -361,7 +361,7 @@ async fn export(
 async fn send_all(context: Arc<Context>, sender: mpsc::Sender<Result<pb::Registration, Status>>) {
     let mut from = Some(0);
     while let Some(place) = from {
-        let page = move |core: &mut sbc_core::shard::Core, now, _: &mut dyn Anchor| {
+        let page = move |core: &mut sbc_contract::DynCore, now, _: &mut dyn Anchor| {
             core.registrar().map(|r| r.page(now, place, PAGE)).unwrap_or_default()
         };
         let answers = context.shards.ask(page).await;

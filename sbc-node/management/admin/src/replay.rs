@@ -7,8 +7,8 @@ use sbc_config as config;
 use sbc_config::Config;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
-use sbc_rehearsal::replay::{Replay, UNFINISHED};
 use sbc_runtime::Context;
+use sbc_runtime::replay::{Replay, UNFINISHED};
 use sbc_runtime::versions::queue::{ChangeOptions, ReplayScope};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout_at;
@@ -56,6 +56,7 @@ pub(crate) async fn replay(
         return Ok(None);
     }
     let scripts = Arc::clone(&context.scripts);
+    let replayer = context.replayer;
     let (done, report) = oneshot::channel();
     // A thread of the runtime would keep the low priority.
     let work = move || {
@@ -74,7 +75,7 @@ pub(crate) async fn replay(
             now_ms,
             deadline: began + time,
         };
-        let report = replay.run(&sample);
+        let report = replayer(&replay, &sample);
         // The change goes on with the only reference to its configuration.
         drop((new, turn));
         // The client may have given up.

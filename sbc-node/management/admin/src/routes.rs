@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashMap;
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::net::{Interface, Mode};
-use sbc_core::registrar::{KnownUsers, Users, is_public_number};
-use sbc_core::routing::{
+use sbc_contract::RegistrarConfig;
+use sbc_contract::net::{Interface, Mode};
+use sbc_contract::registrar::{KnownUsers, Users, is_public_number};
+use sbc_contract::routing::{
     Field, GroupConfig, Hop, Peer, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
     Schedule, UserMatch,
 };
-use sbc_core::sip::Method;
-use sbc_core::user_id::UserId;
+use sbc_contract::sip::Method;
+use sbc_contract::user_id::UserId;
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
@@ -349,7 +349,7 @@ async fn explain(
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::registrar::User;
+    use sbc_contract::registrar::User;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sbc_cluster::NodeId;
-use sbc_core::b2bua::CallState;
+use sbc_contract::CallState;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::takeover_server::Takeover;
 use sbc_runtime::Context;

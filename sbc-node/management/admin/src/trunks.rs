@@ -30,7 +30,7 @@ pub(crate) fn all(context: &Context) -> Vec<pb::TrunkStatus> {
     running.core.routing.trunks().map(|trunk| status(context, trunk)).collect()
 }
 
-fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatus {
+fn status(context: &Context, trunk: &sbc_contract::routing::Trunk) -> pb::TrunkStatus {
     let running = context.running.load();
     let id = trunk.config.interface;
     let interface = running.core.interfaces.iter().find(|i| i.id == id);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::digest::Algorithm;
-use sbc_core::fleet;
-use sbc_core::registrar::{self, User, UserSettings};
+use sbc_contract::digest::Algorithm;
+use sbc_contract::fleet;
+use sbc_contract::registrar::{self, User, UserSettings};
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_lists::users::{Edit, EditError, RING_S, Row};
@@ -504,7 +504,7 @@ pub(crate) async fn issue_credentials(
 /// TURN servers take time-limited credentials of the same form as the registrar.
 fn ice_server(turn: &sbc_config::TurnConfig, user: &str, until_s: u64) -> Option<pb::IceServer> {
     let secrets = vec![turn.secret.expose().into()];
-    let issuer = sbc_core::registrar::Ephemeral { secrets, domains: Vec::new() };
+    let issuer = sbc_contract::registrar::Ephemeral { secrets, domains: Vec::new() };
     let (username, credential) = issuer.issue(user, until_s)?;
     Some(pb::IceServer { urls: turn.urls.clone(), username, credential })
 }

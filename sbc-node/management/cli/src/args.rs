@@ -356,7 +356,7 @@ pub(super) enum Config {
 
 #[derive(Subcommand)]
 pub(super) enum Log {
-    /// Show or set the level: `debug`, or `info,sbc_core::b2bua=trace`.
+    /// Show or set the level: `debug`, or `info,sbc_b2bua=trace`.
     Level { level: Option<String> },
 }
 

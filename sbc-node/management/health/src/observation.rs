@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy, LegAudio};
-use sbc_core::routing::RejectCause;
+use sbc_contract::routing::RejectCause;
+use sbc_contract::{AttemptCause, Cdr, CdrAttempt, EndCause, EndedBy, LegAudio};
 use tokio::sync::mpsc;
 
 /// Observations that may wait for the next judgement. Further ones are dropped: those that fit are
@@ -187,8 +187,8 @@ fn reason(attempt: &CdrAttempt) -> String {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::call_id::CallId;
-    use sbc_core::contract::{CdrLeg, Refused};
+    use sbc_contract::call_id::CallId;
+    use sbc_contract::{CdrLeg, Refused};
 
     use super::Observation::{CallFrom, CallTo};
     use super::*;
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn absent_agents_and_full_queues_show_nothing_about_trunks_but_a_broken_carrier_does() {
-        use sbc_core::queues::{QueueOutcome, QueueVisit};
+        use sbc_contract::queues::{QueueOutcome, QueueVisit};
 
         let offer = |attempt| {
             let mut cdr = call(&[attempt]);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
-use sbc_core::net::Transport;
+use sbc_contract::net::Transport;
 
 use crate::plan::is_literal;
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use sbc_config as config;
 use sbc_config::Config;
-use sbc_core::sip::reason_phrase;
+use sbc_contract::sip::reason_phrase;
 use serde::Deserialize;
 use stage::{CallResult, Stage};
 
@@ -213,7 +213,7 @@ fn compare(expect: &Expect, outcome: &CallResult) -> Vec<String> {
     let sdp = outcome.request.as_ref().map(|request| String::from_utf8_lossy(request.body()));
     let sdp = sdp.unwrap_or_default();
     if let Some(codecs) = &expect.codecs {
-        let media = sbc_core::sdp::formats(sdp.as_bytes());
+        let media = sbc_contract::sdp::formats(sdp.as_bytes());
         let offered = media.iter().flat_map(|media| media.codecs()).map(|codec| codec.name);
         differ("codecs", &offered.collect::<Vec<_>>().join(", "), &codecs.join(", "));
     }
@@ -230,8 +230,8 @@ fn compare(expect: &Expect, outcome: &CallResult) -> Vec<String> {
     faults
 }
 
-fn header(message: &sbc_core::sip::Message, name: &str) -> Option<String> {
-    let draft = sbc_core::rules::Draft::of(message);
+fn header(message: &sbc_contract::sip::Message, name: &str) -> Option<String> {
+    let draft = sbc_contract::rules::Draft::of(message);
     let value = draft.values(name).next()?;
     // Tags are random.
     Some(value.split(";tag=").next().unwrap_or(value).to_owned())

@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_config::Config;
-use sbc_core::contract::Input;
-use sbc_core::digest::{Account, Answerer};
-use sbc_core::media::SideSpec;
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{ConnId, Flow, Interface, Listener, Transport};
-use sbc_core::routing::{MediaSecurity, Peer, Table, Trunk};
-use sbc_core::sip::{self, HeaderName, Message, Method};
+use sbc_contract::Input;
+use sbc_contract::digest::{Account, Answerer};
+use sbc_contract::media::SideSpec;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{ConnId, Flow, Interface, Listener, Transport};
+use sbc_contract::routing::{MediaSecurity, Peer, Table, Trunk};
+use sbc_contract::sip::{self, HeaderName, Message, Method};
 
 /// The password of all users.
 pub(crate) const PASSWORD: &str = "rehearsal";

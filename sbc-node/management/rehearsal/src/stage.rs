@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use sbc_cdrs::json;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Keys};
-use sbc_core::consult::{Findings, Question, Reply};
-use sbc_core::contract::{Cdr, Destination, Event, Input, Output, WallClock};
-use sbc_core::digest::Algorithm;
-use sbc_core::guard::Guard;
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
-use sbc_core::registrar::DirectoryReply;
-use sbc_core::routing::{LookupAnswer, Peer, Trunk};
-use sbc_core::script::Source;
+use sbc_contract::consult::{Findings, Question, Reply};
+use sbc_contract::digest::Algorithm;
+use sbc_contract::guard::Guard;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
+use sbc_contract::registrar::DirectoryReply;
+use sbc_contract::routing::{LookupAnswer, Peer, Trunk};
+use sbc_contract::script::Source;
+use sbc_contract::sip::{self, HeaderName, Limits, Message, Method};
+use sbc_contract::{Cdr, Destination, Event, Input, Output, ShardCore, WallClock};
 use sbc_core::shard::Core;
-use sbc_core::sip::{self, HeaderName, Limits, Message, Method};
 use sbc_files::names::user_part;
 use sbc_policy::script::{LuaSource, Shared};
 use sbc_policy::services::{Use, control};
@@ -96,7 +96,7 @@ impl<'c> Stage<'c> {
             .clone()
             .map(|script| Arc::new(LuaSource::new(script, Arc::clone(&shared))) as Arc<dyn Source>);
         let key = config.signer.as_ref().and_then(|key| KeyRing::read(key, Arc::default()).ok());
-        let signer = key.map(|key| Arc::new(key) as Arc<dyn sbc_core::stir::Signer>);
+        let signer = key.map(|key| Arc::new(key) as Arc<dyn sbc_contract::stir::Signer>);
         // The peers of a rehearsal answer every INVITE as a call, so none can play a signing service.
         let mut played = config.clone();
         played.routing.trunks.iter_mut().for_each(|trunk| trunk.signed_by = None);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use hashbrown::HashSet;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_files::replace::{Access, replace_file};
 
 /// The file is rewritten beyond this size, or beyond twice the size that it had after the last

@@ -12,17 +12,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::grounds::{LimitReached, Unusable};
+use sbc_contract::media::{FaxReport, Mos, Side, SideStats, StreamStats};
+use sbc_contract::passport::Signature;
+use sbc_contract::queues::{QueueOutcome, QueueVisit};
+use sbc_contract::script::Vars;
+use sbc_contract::text::Dotted;
+use sbc_contract::{
     AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrIdentity, CdrLeg, CdrText, Gap,
     RecordingFailure, RecordingPart,
 };
-use sbc_core::grounds::{LimitReached, Unusable};
-use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};
-use sbc_core::passport::Signature;
-use sbc_core::queues::{QueueOutcome, QueueVisit};
-use sbc_core::script::Vars;
-use sbc_core::text::Dotted;
 use sbc_files::names;
 use sbc_files::time::Utc;
 

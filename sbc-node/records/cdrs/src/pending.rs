@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, RecordedFile, RecordingPart};
-use sbc_core::media::StreamStats;
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::StreamStats;
+use sbc_contract::{Cdr, RecordedFile, RecordingPart};
 
 /// The time for which a CDR waits for the kernel's last counters.
 const FINAL_WAIT: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ impl PendingCdrs {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::contract::RecordingTarget;
+    use sbc_contract::RecordingTarget;
 
     use super::*;
 

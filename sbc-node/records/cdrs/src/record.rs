@@ -1,6 +1,6 @@
 //! The fields of a CDR by which it is found.
 
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! The notes of CDRs for tests.
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, EndCause, EndedBy};
-pub(crate) use sbc_core::fixtures::cdr;
+use sbc_contract::call_id::CallId;
+pub(crate) use sbc_contract::fixtures::cdr;
+use sbc_contract::{Cdr, EndCause, EndedBy};
 
 use crate::journal::Journal;
 use crate::unfinished::note;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use hashbrown::HashSet;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, billable_s};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{Cdr, billable_s};
 use sbc_files::time::Utc;
 
 use crate::{journal, json};

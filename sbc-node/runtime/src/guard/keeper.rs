@@ -11,7 +11,7 @@ use media_anchor::kernel::{self, BanTarget, Bans};
 use parking_lot::Mutex;
 use sbc_base::cidr::Cidr;
 use sbc_base::supervisor::SUPERVISOR;
-use sbc_core::guard::{Ban, BanEvent, BanReason, DICTIONARY_AUTHOR, Guard};
+use sbc_contract::guard::{Ban, BanEvent, BanReason, DICTIONARY_AUTHOR, Guard};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_store::bans::{BanChange, ClusterBan, ClusterBans};
 
@@ -311,7 +311,7 @@ fn entry(guard: &Guard, ban: &Ban) -> Option<kernel::Ban> {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::guard::GuardConfig;
+    use sbc_contract::guard::GuardConfig;
 
     use super::*;
 

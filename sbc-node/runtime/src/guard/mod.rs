@@ -15,7 +15,7 @@ use keeper::Keeper;
 use media_anchor::kernel::{BanConfig, BanStatus, Bans};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_config::{BanList, Config};
-use sbc_core::guard::{Guard, Overload};
+use sbc_contract::guard::{Guard, Overload};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_lists::bans;
 use sbc_store::bans::ClusterBans;
@@ -85,7 +85,7 @@ impl Border {
     }
 
     /// Puts the guard and overload control into the shards' configuration.
-    pub fn configure_core(&self, core: &mut sbc_core::contract::Config) {
+    pub fn configure_core(&self, core: &mut sbc_contract::Config) {
         core.guard = Some(Arc::clone(&self.guard));
         core.overload = Some(self.overload.load_full());
     }

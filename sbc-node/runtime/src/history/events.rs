@@ -1,10 +1,10 @@
 //! Turns what the node observes into the entries that history stores and the API shows.
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Direction, RefusedRequest, Trace, TraceSide};
-use sbc_core::media::Side;
-use sbc_core::registrar::{Change, Changed};
-use sbc_core::sip::{self, Limits, StartLine};
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::Side;
+use sbc_contract::registrar::{Change, Changed};
+use sbc_contract::sip::{self, Limits, StartLine};
+use sbc_contract::{Direction, RefusedRequest, Trace, TraceSide};
 use sbc_edge::telemetry::mask::without_digits;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::ShownCall;

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use sbc_cdrs::sinks::Follower;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_edge::telemetry::tap::{Observed, Share};
 use sbc_edge::telemetry::trace::Note;
 use sbc_files::time::unix_ms;

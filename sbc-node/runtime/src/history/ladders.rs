@@ -11,8 +11,8 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use prost::Message as _;
 use sbc_cluster::NodeId;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::Trace;
+use sbc_contract::Trace;
+use sbc_contract::call_id::CallId;
 use sbc_proto::admin::v1 as pb;
 
 use super::events;

@@ -30,7 +30,7 @@ use sbc_base::supervisor::SUPERVISOR;
 use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::NodeId;
 use sbc_config::HistoryConfig;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_edge::telemetry::tap::HistoryFeed;
 use sbc_files::time::unix_ms;
 use sbc_history::{Erasure, Outgoing, Reader, Receipt};

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::Handle;
 use sbc_config::Config;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{ComponentOrder, Event, WatchReport};
-use sbc_core::queues::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::queues::{
     Address, AgentChange, CallRef, CallReport, CallState, QueueOrder, QueuePlan,
 };
+use sbc_contract::{ComponentOrder, Event, WatchReport};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use sbc_base::metrics::{Sample, Source, number, samples};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::Cdr;
-use sbc_core::queues::{Address, QueueOutcome, QueueVisit};
+use sbc_contract::Cdr;
+use sbc_contract::call_id::CallId;
+use sbc_contract::queues::{Address, QueueOutcome, QueueVisit};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_queues::{AgentState, Dispatcher, QueueEvent};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sbc_core::routing::{Table, Trunk};
+use sbc_contract::routing::{Table, Trunk};
 
 /// Whether trunks are enabled, by name, in place of their key `enabled`.
 pub(super) type Positions = BTreeMap<String, bool>;

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
 use sbc_config::portal::Portal;
-use sbc_core::routing::{Table, Trunk};
+use sbc_contract::routing::{Table, Trunk};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::member_client::MemberClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use sbc_cluster::Rejection;
 use sbc_config::Config;
-use sbc_core::registrar::{AmbiguousUser, SettingsFull};
-use sbc_core::user_id::UserId;
+use sbc_contract::registrar::{AmbiguousUser, SettingsFull};
+use sbc_contract::user_id::UserId;
 use sbc_files::tables::Text;
 use sbc_lists::users as file;
 use sbc_lists::users::{Edit, EditError, Row};
@@ -384,7 +384,7 @@ pub fn add_shared(config: &mut Config, cluster: &Replication) {
     }
 }
 
-fn take(registrar: &mut sbc_core::contract::RegistrarConfig, loaded: Loaded) {
+fn take(registrar: &mut sbc_contract::RegistrarConfig, loaded: Loaded) {
     let mut policy = (*registrar.policy).clone();
     if let Some(auth) = &mut policy.auth {
         auth.algorithms = loaded.algorithms;

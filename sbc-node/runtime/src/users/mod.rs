@@ -13,7 +13,7 @@ mod tables;
 use std::sync::Arc;
 
 use sbc_base::supervisor::supervised;
-use sbc_core::contract::Event;
+use sbc_contract::Event;
 use sbc_edge::shard::shards::Shards;
 use tokio::sync::{Notify, mpsc};
 

@@ -6,17 +6,16 @@ use std::time::Duration;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use sbc_cluster::Command;
-use sbc_core::contract::{Input, RegistrarConfig};
-use sbc_core::presence::PresenceUpdate;
-use sbc_core::registrar::{ChangedSettings, UserSettings};
+use sbc_contract::presence::PresenceUpdate;
+use sbc_contract::registrar::{ChangedSettings, UserSettings};
+use sbc_contract::{Input, RegistrarConfig};
 use sbc_lists::users::Edit;
 use sbc_store::items::{ItemChange, ItemError};
 use sbc_store::users as stored;
 use tokio::sync::{Notify, mpsc};
 
-use super::Users;
-use super::UsersError;
 use super::owners::record_owner;
+use super::{Users, UsersError};
 use crate::replication::Replication;
 
 /// The pause after the shards were asked to read the settings, so that an import causes few rounds.

@@ -1,6 +1,6 @@
 //! Entry points for fuzzing the parsers of this crate. The product does not use them.
 
-use sbc_core::passport;
+use sbc_contract::passport;
 use sbc_files::tables::Text;
 
 use crate::decks::file;
@@ -18,7 +18,7 @@ pub fn fuzz_policy(data: &[u8]) {
     if let Some(passport) = passport::read(&text) {
         assert!(text.contains(&passport.signed));
     }
-    if let Ok(sbc_core::consult::Decision::Route(targets)) = decision(data) {
+    if let Ok(sbc_contract::consult::Decision::Route(targets)) = decision(data) {
         assert!(!targets.is_empty());
     }
     if let Ok(text) = Text::of(data.to_vec())

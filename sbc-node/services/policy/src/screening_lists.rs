@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::routing::{NumberList, ScreenConditions};
+use sbc_contract::routing::{NumberList, ScreenConditions};
 use sbc_files::tables::Faults;
 use sbc_lists::callers::{self, CallerList};
 pub use sbc_lists::country_codes::CountryCodes;

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use call::{Bench, Meter, STEPS_PER_SECOND, Stream, hang_up, set_up};
-use sbc_core::contract::Input;
+use sbc_core::contract::{Input, ShardCore};
 
 /// Counts the allocated bytes.
 struct Counting;

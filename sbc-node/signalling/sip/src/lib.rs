@@ -1,6 +1,6 @@
 //! SIP messages, SDP and digest authentication: parsers and writers without state.
 //!
-//! Transactions, dialogs and calls are in `sbc-core`, which exports these modules again.
+//! Transactions and dialogs are in `sbc-transaction`. `sbc-contract` exports these modules again.
 
 pub mod digest;
 pub mod lines;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Event, RecordingEvent, RefusedRequest, Trace};
-use sbc_core::routing::RegistrationState;
-use sbc_core::sip::reason_phrase;
+use sbc_contract::call_id::CallId;
+use sbc_contract::routing::RegistrationState;
+use sbc_contract::sip::reason_phrase;
+use sbc_contract::{Event, RecordingEvent, RefusedRequest, Trace};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::CallMetrics;
 use sbc_edge::telemetry::refusals::Refusals;

@@ -14,8 +14,8 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::{
     AorKey, Binding, Command, CommandResult, Committed, Handle, ProposeError, Rejection, Tables,
 };
-use sbc_core::contract::{Input, StoreId};
-use sbc_core::registrar::{AorRecord, Gone, contact_key};
+use sbc_contract::registrar::{AorRecord, Gone, contact_key};
+use sbc_contract::{Input, StoreId};
 use sbc_edge::shard::delivery::Delivery;
 use tokio::sync::mpsc;
 

@@ -16,7 +16,7 @@ use sbc_base::supervisor::supervised;
 use sbc_cloud::steward::{Output, Reply, Request, Steward};
 use sbc_cloud::{CloudConfig, Failure, Group, Node, Notes, Operation, Peers, Provider};
 use sbc_cluster::{Command, Event, Events, Handle, NodeId, Table};
-use sbc_core::elsewhere::Elsewhere;
+use sbc_contract::elsewhere::Elsewhere;
 use sbc_edge::telemetry::metrics::CloudMetrics;
 use tokio::task::{AbortHandle, JoinSet};
 

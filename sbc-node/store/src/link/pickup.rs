@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use sbc_cluster::NodeId;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::user_id::UserId;
+use sbc_contract::{
     CallerDialog, DialogName, FoundCall, PickupClaim, PickupMessage, PickupQuery, PickupStep,
     PickupTarget, ResolveId, ScreenedAs, ShardAddress,
 };
-use sbc_core::user_id::UserId;
 use sbc_edge::transport::remote_flow::remote;
 use sbc_proto::record::v1 as wire;
 use sbc_proto::record::v1::pickup::Step;
@@ -134,14 +134,14 @@ fn dialog_in(value: &str) -> Result<DialogName, RecordError> {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::net::{Flow, InterfaceId, Transport};
+    use sbc_contract::net::{Flow, InterfaceId, Transport};
 
     use super::*;
 
     #[test]
     fn every_step_arrives_as_it_was_sent_and_names_its_sender() {
         let names = Names::default();
-        names.set(&[sbc_core::fixtures::interface(0, "lan", Vec::new())]);
+        names.set(&[sbc_contract::fixtures::interface(0, "lan", Vec::new())]);
         let sender = NodeId(3);
         let user = UserId::new("10@a.example");
         let dialog = DialogName::parse("id@host;to-tag=a;from-tag=b;early-only").expect("dialog");

@@ -2,8 +2,8 @@
 
 use std::mem::take;
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::Billing;
+use sbc_contract::Billing;
+use sbc_contract::call_id::CallId;
 use sbc_proto::record::v1 as wire;
 
 use super::{address_in, charging_vector, identity, queue, transport_in};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::charging_vector::ChargingVector;
+use sbc_contract::charging_vector::ChargingVector;
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn to_wire(vector: &ChargingVector) -> wire::ChargingVector {

@@ -1,6 +1,6 @@
 //! The part of a replicated call that exists only before the final response: its early dialogs.
 
-use sbc_core::contract::{
+use sbc_contract::{
     GroupProgress, ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup,
 };
 use sbc_proto::record::v1 as wire;

@@ -1,7 +1,7 @@
 //! The caller's signatures and screening in the record of a call.
 
-use sbc_core::contract::CdrIdentity;
-use sbc_core::passport::Signature;
+use sbc_contract::CdrIdentity;
+use sbc_contract::passport::Signature;
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn to_wire(identity: &CdrIdentity) -> wire::CallerIdentity {

@@ -1,6 +1,6 @@
 //! The history that a leg keeps through a transfer, in the record of its call.
 
-use sbc_core::contract::{AgentAssignment, LegHistory, OutboundLeg};
+use sbc_contract::{AgentAssignment, LegHistory, OutboundLeg};
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn to_wire(history: &LegHistory) -> wire::LegHistory {

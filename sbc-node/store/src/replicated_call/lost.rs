@@ -1,11 +1,10 @@
 //! The CDR of a call that no shard can continue, made of whatever its record still shows.
 
 use prost::Message as _;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, CdrLeg, EndCause, EndedBy, Written};
-use sbc_core::redact;
-use sbc_core::sip::value::FromValue;
-use sbc_core::sip::{NameAddr, reason_phrase};
+use sbc_contract::call_id::CallId;
+use sbc_contract::sip::value::FromValue;
+use sbc_contract::sip::{NameAddr, reason_phrase};
+use sbc_contract::{Cdr, CdrLeg, EndCause, EndedBy, Written, redact};
 use sbc_proto::record::v1 as wire;
 
 use super::{address_in, billing};

@@ -1,6 +1,6 @@
 //! The part of a queue or a park slot in the record of a call.
 
-use sbc_core::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+use sbc_contract::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn to_wire(visit: &QueueVisit) -> wire::QueueVisit {

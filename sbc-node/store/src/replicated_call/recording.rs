@@ -1,12 +1,12 @@
 //! Encodes and decodes the recording of a call. Nodes of earlier releases leave it out.
 
 use bytes::Bytes;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::routing::{RecordMode, RecordPolicy};
+use sbc_contract::{
     Gap, Participant, RecordingFailure, RecordingFault, RecordingPart, RecordingState,
     RecordingTarget, ReplicatedRecorder, ReplicatedRecording,
 };
-use sbc_core::routing::{RecordMode, RecordPolicy};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, leg_in, leg_out, side_in, side_out};

@@ -1,7 +1,7 @@
 //! The formats and the encryption in the earlier SDPs of a leg, in its record.
 
-use sbc_core::contract::{KnownFormat, LastEncryption, SdpHistory};
-use sbc_core::sdp::{Format, Scheme};
+use sbc_contract::sdp::{Format, Scheme};
+use sbc_contract::{KnownFormat, LastEncryption, SdpHistory};
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn history_out(history: &SdpHistory) -> wire::SdpHistory {

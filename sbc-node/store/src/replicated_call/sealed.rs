@@ -6,7 +6,7 @@ use std::ops::Deref;
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::SealError;
-use sbc_core::sdp;
+use sbc_contract::sdp;
 use sbc_proto::record::v1 as wire;
 
 /// Moves the parts with SRTP keys into `call.sealed`; false if there are none, or if `seal` returns

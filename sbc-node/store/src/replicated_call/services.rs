@@ -1,7 +1,7 @@
 //! The media services of a call in its record.
 
-use sbc_core::contract::{ReplicatedServices, ReplicatedSideServices};
-use sbc_core::media::{Play, PlayMode};
+use sbc_contract::media::{Play, PlayMode};
+use sbc_contract::{ReplicatedServices, ReplicatedSideServices};
 use sbc_proto::record::v1 as wire;
 
 /// `None` for a call without services.

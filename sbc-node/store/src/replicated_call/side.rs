@@ -1,6 +1,6 @@
 //! The identity of a side of a call, and its transactions that are under way, in the call's record.
 
-use sbc_core::contract::{
+use sbc_contract::{
     EndCause, ReplicatedEnd, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer,
 };
 use sbc_proto::record::v1 as wire;
@@ -82,7 +82,7 @@ fn request_in(request: wire::OpenRequest) -> Result<ReplicatedRequest, RecordErr
 
 #[cfg(test)]
 pub(super) mod tests {
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The RTP source that the peer of a side hears, in the record of its call.
 
-use sbc_core::media::{Renumbering, SourceCheckpoint};
+use sbc_contract::media::{Renumbering, SourceCheckpoint};
 use sbc_proto::record::v1 as wire;
 
 use super::RecordError;

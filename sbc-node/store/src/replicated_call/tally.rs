@@ -1,7 +1,7 @@
 //! The counters of a stream in the record of a call. A value that is out of range is clamped,
 //! because a statistic is no reason to lose a call.
 
-use sbc_core::media::{FaxReport, Interval, Mos, Quality, Tally};
+use sbc_contract::media::{FaxReport, Interval, Mos, Quality, Tally};
 use sbc_proto::record::v1 as wire;
 
 pub(super) fn to_wire(tally: &Tally) -> wire::Tally {

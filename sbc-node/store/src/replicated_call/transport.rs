@@ -1,6 +1,6 @@
 //! The transport of a flow in a record.
 
-use sbc_core::net::Transport;
+use sbc_contract::net::Transport;
 
 use super::{RecordError, wire};
 

@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_bucket_has_limits_that_keep_a_table_within_those_of_the_core() {
-        const { assert!(BUCKET_ROWS_MAX * BUCKETS <= sbc_core::routing::ROWS_MAX) };
+        const { assert!(BUCKET_ROWS_MAX * BUCKETS <= sbc_contract::routing::ROWS_MAX) };
         let keys: Vec<String> = (0..=BUCKET_ROWS_MAX).map(|key| key.to_string()).collect();
         let mut rows: BTreeMap<&str, &str> = keys.iter().map(|key| (&**key, "")).collect();
         assert_eq!(encode(&rows), Err(BucketFull));

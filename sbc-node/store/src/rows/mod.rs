@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use plan::Plan;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_cluster::{Handle, RowWrite};
-use sbc_core::routing::{Assignment, Number, NumberPattern, Rows};
+use sbc_contract::routing::{Assignment, Number, NumberPattern, Rows};
 use tokio::sync::Notify;
 
 use crate::items::ClusterItems;

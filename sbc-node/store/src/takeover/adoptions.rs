@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{Dialog, DialogKey, NodeId, SealError};
-use sbc_core::contract::{AdoptMode, ClockStep};
+use sbc_contract::{AdoptMode, ClockStep};
 use sbc_edge::cluster::config::FailoverMode;
 use sbc_edge::cluster::keys::call_of;
 use sbc_edge::shard::delivery::EndElsewhere;

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{Command, DialogKey, Table, Tables};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, Command as CoreCommand, Written};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{Census, Command as CoreCommand, Written};
 use sbc_edge::cluster::keys::{call_of, dialog_key};
 
 use super::adoptions::{Adoptions, give_up};

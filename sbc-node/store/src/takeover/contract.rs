@@ -11,10 +11,8 @@ use sbc_cluster::{
     Admission, Command, CommandResult, Condition, Event, NodeId, NodeState, ProposeError, Tables,
     Timing,
 };
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
-    AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
-};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall};
 use sbc_edge::cluster::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_edge::floating::{Gateway, Mac, Placed};
 use sbc_edge::shard::delivery::EndElsewhere;
@@ -167,11 +165,11 @@ pub enum Output {
     RepeatByes(Box<ReplicatedCall>),
     /// End a call that cannot be continued. As for any call, its dialog is deleted with this CDR.
     Lost(Box<Cdr>),
-    /// Run [`Core::hand_over`](sbc_core::shard::Core::hand_over) on every shard.
+    /// Run [`ShardCore::hand_over`](sbc_contract::ShardCore::hand_over) on every shard.
     HandOver { step: u64, groups: Vec<u32>, round: HandOverRound },
     /// Close the connections at these addresses. Answered only if it is a step of a hand-over.
     Disconnect { step: Option<u64>, addresses: Arc<[IpAddr]>, loss: AddressLoss },
-    /// Run [`Core::census`](sbc_core::shard::Core::census) on every shard.
+    /// Run [`ShardCore::census`](sbc_contract::ShardCore::census) on every shard.
     Census,
 }
 

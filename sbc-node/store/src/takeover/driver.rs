@@ -15,8 +15,8 @@ use sbc_cloud::steward::Verdict;
 use sbc_cluster::{
     Admission, Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables, Timer,
 };
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{AdoptMode, Census, Input as CoreInput, ReplicatedCall};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{AdoptMode, Census, Input as CoreInput, ReplicatedCall};
 use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
 use sbc_edge::shard::delivery::{Delivery, EndElsewhere};
 use tokio::sync::{Notify, mpsc};

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use sbc_cluster::Timing;
-use sbc_core::contract::HandOverRound;
+use sbc_contract::HandOverRound;
 
 /// The longest wait for calls with an exchange or a look-up under way. It covers the default
 /// `commit-wait` and one repeated 2xx.

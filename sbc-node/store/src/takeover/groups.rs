@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::NodeId;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Command, GroupChange};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{Command, GroupChange};
 use sbc_edge::cluster::keys::call_of;
 use sbc_edge::transport::tcp::AddressLoss;
 

@@ -8,7 +8,7 @@ use sbc_cluster::{
     Admission, Command, CommandResult, Condition, Event, Impairment, Impairments, NodeId,
     NodeState, ProposeError, Table,
 };
-use sbc_core::contract::{Census, Command as CoreCommand};
+use sbc_contract::{Census, Command as CoreCommand};
 use sbc_edge::cluster::config::OnQuorumLoss;
 use sbc_edge::cluster::keys::call_of;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sbc_cluster::{Correction, NodeId, NodeState, Outages, Tables};
-use sbc_core::contract::{Command, MissedTime, ReplicatedCall};
+use sbc_contract::{Command, MissedTime, ReplicatedCall};
 
 use super::contract::Host;
 use super::step::Step;

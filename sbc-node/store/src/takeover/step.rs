@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{Address, Command, NodeId, NodeState, Tables};
-use sbc_core::contract::Command as CoreCommand;
+use sbc_contract::Command as CoreCommand;
 
 use super::contract::{Host, Output, Purpose, Status};
 use super::version_gate::Fitness;

@@ -10,14 +10,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::contract::{
+use sbc_contract::media::Anchor;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{Flow, Interface, InterfaceId, Listener, Target, Transmit, Transport};
+use sbc_contract::{
     Destination, Event, Input, Output, Record, ResolveId, ResolveQuery, SendError, SendToken,
-    StoreId,
+    StoreId, fixtures,
 };
-use sbc_core::fixtures;
-use sbc_core::media::Anchor;
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{Flow, Interface, InterfaceId, Listener, Target, Transmit, Transport};
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, mailbox_with};
@@ -39,7 +38,7 @@ pub(crate) struct Echo {
     pub closed: usize,
     /// The number of messages received before the last connection closed.
     pub before_close: usize,
-    pub resolved: Vec<(ResolveId, Result<Vec<Target>, sbc_core::contract::ResolveError>)>,
+    pub resolved: Vec<(ResolveId, Result<Vec<Target>, sbc_contract::ResolveError>)>,
     pub messages: Vec<Bytes>,
     pub flows: Vec<Flow>,
 }

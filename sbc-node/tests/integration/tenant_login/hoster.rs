@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use sbc_core::digest::Algorithm;
+use sbc_contract::digest::Algorithm;
 use sbc_kit::eventually;
 use sbc_kit::message::{credentials, header};
 use sbc_kit::ports::free_local;

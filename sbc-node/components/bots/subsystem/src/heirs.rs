@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use sbc_cluster::{Handle, NodeId};
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_edge::cluster::keys::dialog_key;
 
 /// With ten other nodes, all of these miss the first heir once in 10^11 times.

@@ -22,9 +22,8 @@ use sbc_bot_types::{
 use sbc_bots::{Bot, Gateway, Ledger, NewCall, Path, Sbc, Speech};
 use sbc_cluster::Handle;
 use sbc_config::{Config, SpeechConfig, SpeechEngine};
-use sbc_core::contract::{ComponentOrder, Event, Input, WatchReport};
-use sbc_core::net::{Flow, INTERNAL};
-use sbc_core::shard::InternalCall;
+use sbc_contract::net::{Flow, INTERNAL};
+use sbc_contract::{ComponentOrder, Event, Input, InternalCall, WatchReport};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;

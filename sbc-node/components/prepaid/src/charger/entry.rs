@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use sbc_base::backoff::Backoff;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::WallClock;
+use sbc_contract::WallClock;
+use sbc_contract::call_id::CallId;
 
 use crate::calls::{Calls, step_ms};
 use crate::contract::Ticket;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_config::interconnect::PrepaidConfig;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::WallClock;
+use sbc_contract::WallClock;
+use sbc_contract::call_id::CallId;
 use sbc_diameter::{PeerStatus, ServerRequest};
 use sbc_store::table::{RowNews, Table};
 

@@ -6,8 +6,8 @@
 use std::time::Instant;
 
 use sbc_config::interconnect::OnFailure;
-use sbc_core::call_id::CallId;
-use sbc_core::consult::Charge;
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::Charge;
 use sbc_diameter::{CreditAnswer, PeerState, SUCCESS};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use sbc_store::table::Row;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use sbc_store::table::Row;
 
 use super::entry::Entry;

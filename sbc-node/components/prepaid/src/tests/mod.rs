@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use sbc_config::interconnect::{OnFailure, PrepaidConfig};
-use sbc_core::call_id::CallId;
-use sbc_core::consult::{Charge, Payer};
-use sbc_core::contract::{CallEnd, ChargedCall, ResolveId, WallClock};
+use sbc_contract::call_id::CallId;
+use sbc_contract::consult::{Charge, Payer};
+use sbc_contract::{CallEnd, ChargedCall, ResolveId, WallClock};
 use sbc_diameter::{
     CreditAnswer, CreditRequest, CreditStep, Failure, PeerConfig, PeerState, PeerStatus, SUCCESS,
     ServerRequest,

@@ -9,9 +9,9 @@ use rusmpp::pdus::{BindTransceiverResp, DeliverSm, SubmitSm, SubmitSmResp};
 use rusmpp::types::OctetString;
 use rusmpp::{Command, CommandStatus, Pdu};
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::contract::{Cdr, TEXT_SENDER_HEADER, TextFate, TextSender, WallClock};
-use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
-use sbc_core::sip::{self, Limits, parse};
+use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
+use sbc_contract::sip::{self, Limits, parse};
+use sbc_contract::{Cdr, TEXT_SENDER_HEADER, TextFate, TextSender, WallClock};
 use sbc_runtime::text_credit::TextCharge;
 use sbc_table::{Memory, RowNews, Terms, Write};
 

@@ -6,7 +6,7 @@ use rusmpp::CommandStatus::*;
 use rusmpp::{Command, Pdu};
 use sbc_base::secret::Secret;
 use sbc_config::interconnect::{Alphabet, BindMode, CentreConfig, NumberType};
-use sbc_core::contract::{TextFate, TextWay};
+use sbc_contract::{TextFate, TextWay};
 
 use super::alone::Alone;
 use super::{MOBILE, config};

@@ -9,7 +9,7 @@ mod receipts;
 use std::time::Instant;
 
 use sbc_config::interconnect::{CentreConfig, Receipts};
-use sbc_core::contract::WallClock;
+use sbc_contract::WallClock;
 
 const MOBILE: &str = "+4915100001";
 

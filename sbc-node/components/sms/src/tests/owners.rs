@@ -2,8 +2,8 @@
 
 use rusmpp::CommandStatus;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::consult::Payer;
-use sbc_core::contract::TextFate::*;
+use sbc_contract::TextFate::*;
+use sbc_contract::consult::Payer;
 use sbc_runtime::text_credit::TextDebit;
 use sbc_table::RowNews;
 

@@ -8,9 +8,9 @@ mod stream;
 use std::mem::take;
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::WallClock;
-use sbc_core::net::InterfaceId;
-use sbc_core::sip::{self, HeaderName, Limits, Message, parse, validate};
+use sbc_contract::WallClock;
+use sbc_contract::net::InterfaceId;
+use sbc_contract::sip::{self, HeaderName, Limits, Message, parse, validate};
 use sbc_runtime::ports::{Origin, flow_of};
 use sbc_stream::ConnectionEvent;
 use sbc_table::{Memory, RowNews, Standing};

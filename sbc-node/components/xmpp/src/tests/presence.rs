@@ -68,7 +68,7 @@ fn rfc8048_6_2_each_client_is_a_tuple_and_the_most_available_comes_first() {
     w.juliet_sends("/desk", "", "<show>dnd</show><status>&lt;/note&gt;</status>");
     w.juliet_sends("/mobile", "", "<show>away</show><priority>127</priority>");
     let notify = notified(&mut w, 0, "active");
-    let document = sbc_core::presence::Document::read(notify.body()).unwrap();
+    let document = sbc_contract::presence::Document::read(notify.body()).unwrap();
     let tuples = Vec::from_iter(document.tuples.iter().map(|it| (it.open, &*it.note)));
     assert_eq!((tuples, &*document.activities[0]), (vec![(true, ""), (true, "</note>")], "away"));
     let contact = "<contact priority=\"1.000\">sip:juliet*chat.example@office.example<";
@@ -76,7 +76,7 @@ fn rfc8048_6_2_each_client_is_a_tuple_and_the_most_available_comes_first() {
     w.juliet_sends("/desk", "type='unavailable'", "");
     w.juliet_sends("/mobile", "type='unavailable'", "<status>Gone</status>");
     let document =
-        sbc_core::presence::Document::read(notified(&mut w, 0, "active").body()).unwrap();
+        sbc_contract::presence::Document::read(notified(&mut w, 0, "active").body()).unwrap();
     let tuples = Vec::from_iter(document.tuples.iter().map(|it| (it.open, &*it.note)));
     assert_eq!(tuples, [(false, "Gone")]);
 }

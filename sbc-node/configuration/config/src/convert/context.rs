@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashSet;
-use sbc_core::routing::CallLimits;
+use sbc_contract::routing::CallLimits;
 use sbc_files::tables::{Faults, Text};
 use toml::Spanned;
 

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use sbc_core::contract::CallPolicy;
-use sbc_core::transaction::TimerConfig;
+use sbc_contract::CallPolicy;
+use sbc_contract::transaction::TimerConfig;
 use sbc_edge::resolve::dns as resolver;
 
 use super::Context;
 use crate::value::Span;
 use crate::{ClusterConfig, TransportConfig, raw};
 
-pub(super) fn transactions(cx: &mut Context<'_>, sip: &raw::Sip) -> sbc_core::transaction::Config {
+pub(super) fn transactions(
+    cx: &mut Context<'_>,
+    sip: &raw::Sip,
+) -> sbc_contract::transaction::Config {
     let default = TimerConfig::default();
     let mut timers = TimerConfig::from_base(
         cx.span(sip.t1.as_ref(), default.t1),
@@ -24,14 +27,14 @@ pub(super) fn transactions(cx: &mut Context<'_>, sip: &raw::Sip) -> sbc_core::tr
     }
     timers.b = cx.span(sip.timer_b.as_ref(), timers.b);
     timers.f = cx.span(sip.timer_f.as_ref(), timers.f);
-    let base = sbc_core::transaction::Config::default();
+    let base = sbc_contract::transaction::Config::default();
     let max = cx.bounded(sip.max_transactions.as_ref(), base.max_servers, 100..=10_000_000);
-    sbc_core::transaction::Config { timers, max_clients: max, max_servers: max, ..base }
+    sbc_contract::transaction::Config { timers, max_clients: max, max_servers: max, ..base }
 }
 
-pub(super) fn sip_limits(cx: &mut Context<'_>, sip: &raw::Sip) -> sbc_core::sip::Limits {
-    let default = sbc_core::sip::Limits::default();
-    sbc_core::sip::Limits {
+pub(super) fn sip_limits(cx: &mut Context<'_>, sip: &raw::Sip) -> sbc_contract::sip::Limits {
+    let default = sbc_contract::sip::Limits::default();
+    sbc_contract::sip::Limits {
         head_bytes_max: cx.bounded(
             sip.max_head_bytes.as_ref(),
             default.head_bytes_max,

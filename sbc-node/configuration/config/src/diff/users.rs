@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sbc_core::registrar::Users;
+use sbc_contract::registrar::Users;
 
 use super::Change;
 use crate::Config;

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use sbc_core::fleet::{Cell, Fleet, Role};
-use sbc_core::routing::{CallLimits, CallsBy, RoutingConfig};
+use sbc_contract::fleet::{Cell, Fleet, Role};
+use sbc_contract::routing::{CallLimits, CallsBy, RoutingConfig};
 
 use crate::convert::Context;
 use crate::raw;

@@ -2,7 +2,7 @@
 //!
 //! A change is checked and not a version, because an earlier release has accepted such trunks.
 
-use sbc_core::routing::{Source, TrunkConfig};
+use sbc_contract::routing::{Source, TrunkConfig};
 
 use crate::Config;
 use crate::diff::by_name;

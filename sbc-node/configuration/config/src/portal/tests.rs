@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-use sbc_core::registrar::{User, Users};
-use sbc_core::routing::{Assignment, Table};
+use sbc_contract::registrar::{User, Users};
+use sbc_contract::routing::{Assignment, Table};
 use serde_json::json;
 
 use super::*;

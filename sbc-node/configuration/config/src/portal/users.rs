@@ -3,9 +3,9 @@
 //! A user may write its name, its addresses and its aliases into From, and carriers then get them as its
 //! number. So all of them count, like its caller ID.
 
-use sbc_core::names::{Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows};
-use sbc_core::registrar::Users;
-use sbc_core::routing::{NumberPattern, Table};
+use sbc_contract::names::{Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows};
+use sbc_contract::registrar::Users;
+use sbc_contract::routing::{NumberPattern, Table};
 
 use super::Portal;
 

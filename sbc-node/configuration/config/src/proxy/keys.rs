@@ -5,8 +5,8 @@
 use std::ops::Range;
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::net::Mode;
-use sbc_core::routing::Field;
+use sbc_contract::net::Mode;
+use sbc_contract::routing::Field;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

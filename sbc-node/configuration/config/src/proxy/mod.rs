@@ -9,8 +9,8 @@ mod routes;
 use std::ops::RangeInclusive;
 
 use hashbrown::HashSet;
-use sbc_core::net::Mode;
-use sbc_core::routing::{ProxyOptions, RoutingConfig};
+use sbc_contract::net::Mode;
+use sbc_contract::routing::{ProxyOptions, RoutingConfig};
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::DeTable;

@@ -1,11 +1,11 @@
 //! Checks the groups and routes of a node with a proxy.
 
 use hashbrown::{HashMap, HashSet};
-use sbc_core::net::{InterfaceId, Mode};
-use sbc_core::routing::{
+use sbc_contract::net::{InterfaceId, Mode};
+use sbc_contract::routing::{
     GroupConfig, RouteConfig, RouteTarget, RoutingConfig, Strategy, TrunkConfig,
 };
-use sbc_core::sip::Method;
+use sbc_contract::sip::Method;
 use toml::Spanned;
 use toml::de::DeTable;
 

@@ -12,10 +12,10 @@ mod visit;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup, Tier};
-use sbc_core::registrar::{RegistrarPolicy, UserSettings, Users};
-use sbc_core::routing::{NumberPattern, RoutingConfig};
+use sbc_contract::RegistrarConfig;
+use sbc_contract::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup, Tier};
+use sbc_contract::registrar::{RegistrarPolicy, UserSettings, Users};
+use sbc_contract::routing::{NumberPattern, RoutingConfig};
 use toml::Spanned;
 
 use self::raw::{ParkText, QueueText, RingGroupText};

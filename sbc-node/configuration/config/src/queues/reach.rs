@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::queues::{Address, QueuePlan};
-use sbc_core::routing::{
+use sbc_contract::RegistrarConfig;
+use sbc_contract::queues::{Address, QueuePlan};
+use sbc_contract::routing::{
     Field, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, TrunkConfig, translate_number,
 };
 

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use hashbrown::HashSet;
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::queues::{Address, QueuePlan};
-use sbc_core::registrar::is_public_number;
-use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig};
+use sbc_contract::RegistrarConfig;
+use sbc_contract::queues::{Address, QueuePlan};
+use sbc_contract::registrar::is_public_number;
+use sbc_contract::routing::{RouteConfig, RouteTarget, RoutingConfig};
 use toml::Spanned;
 
 use super::reach::{Reach, RouteFault, UnroutedAgents};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_core::queues::Acceptance;
+use sbc_contract::queues::Acceptance;
 use toml::Spanned;
 
 use super::exits::key_of;

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use hashbrown::{HashMap, HashSet};
 use sbc_base::cidr::is_private;
-use sbc_core::fleet::FRONT_TRUNK;
-use sbc_core::routing::{RouteDecision, RouteMatch, Table, Trunk, TrunkConfig, TrunkId};
+use sbc_contract::fleet::FRONT_TRUNK;
+use sbc_contract::routing::{RouteDecision, RouteMatch, Table, Trunk, TrunkConfig, TrunkId};
 
 use super::shapes::Shape;
 use crate::Config;

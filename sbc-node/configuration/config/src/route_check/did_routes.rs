@@ -1,6 +1,6 @@
 //! Finds routes for a DID or a range of DIDs whose calls are taken by wider routes above them.
 
-use sbc_core::routing::{RouteConfig, RouteDecision, RouteTarget};
+use sbc_contract::routing::{RouteConfig, RouteDecision, RouteTarget};
 
 use super::callers::{CARRIERS_MAX, Caller};
 use super::findings::{Cause, Findings};

@@ -1,8 +1,8 @@
 //! Finds emergency numbers that are barred, have no route, or leave as another number.
 
 use hashbrown::HashSet;
-use sbc_core::registrar::is_public_number;
-use sbc_core::routing::{RouteConfig, RouteDecision, RouteMatch, RouteTarget, is_service};
+use sbc_contract::registrar::is_public_number;
+use sbc_contract::routing::{RouteConfig, RouteDecision, RouteMatch, RouteTarget, is_service};
 
 use super::callers::Caller;
 use super::findings::{Cause, Findings};

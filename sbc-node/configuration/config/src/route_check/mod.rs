@@ -21,9 +21,9 @@ mod users;
 
 use std::time::Instant;
 
-use sbc_core::fleet::Role;
-use sbc_core::registrar::Users;
-use sbc_core::routing::{RoutingConfig, Rows, Table};
+use sbc_contract::fleet::Role;
+use sbc_contract::registrar::Users;
+use sbc_contract::routing::{RoutingConfig, Rows, Table};
 
 pub use self::findings::Findings;
 use self::prober::Prober;

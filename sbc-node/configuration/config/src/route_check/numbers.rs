@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::routing::{Number, NumberPattern, RouteDecision, RouteTarget};
+use sbc_contract::routing::{Number, NumberPattern, RouteDecision, RouteTarget};
 
 use super::callers::Caller;
 use super::findings::{Cause, Findings};

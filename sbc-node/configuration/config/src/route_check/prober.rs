@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
-use sbc_core::net::Mode;
-use sbc_core::registrar::{KnownUsers, Users};
-use sbc_core::routing::{
+use sbc_contract::net::Mode;
+use sbc_contract::registrar::{KnownUsers, Users};
+use sbc_contract::routing::{
     Field, Numbers, Redirecting, RouteConfig, RouteDecision, RouteQuery, RouteTarget, Schedule,
     Table, Trunk, translate_number,
 };
-use sbc_core::user_id::UserId;
+use sbc_contract::user_id::UserId;
 
 use super::callers::{Caller, Callers};
 use crate::Config;

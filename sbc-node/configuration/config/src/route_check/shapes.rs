@@ -1,7 +1,7 @@
 //! Makes up numbers that match a prefix or a regular expression.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
-use sbc_core::routing::UserMatch;
+use sbc_contract::routing::UserMatch;
 
 /// The most shapes of one regular expression.
 const SHAPES_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! Finds conditions that are written as callers dial, such as `0171`, although `translate-in` rewrites those
 //! numbers before routes and limits see them.
 
-use sbc_core::routing::{
+use sbc_contract::routing::{
     CallsBy, Field, RouteConfig, RouteDecision, RouteTarget, Trunk, UserMatch, translate_number,
 };
 

@@ -5,10 +5,10 @@
 
 use std::cell::Cell;
 
-use sbc_core::contract::RegistrarConfig;
-use sbc_core::net::Mode;
-use sbc_core::registrar::{Users, is_public_number};
-use sbc_core::routing::{Field, RouteConfig, RouteDecision, RouteTarget, Trunk};
+use sbc_contract::RegistrarConfig;
+use sbc_contract::net::Mode;
+use sbc_contract::registrar::{Users, is_public_number};
+use sbc_contract::routing::{Field, RouteConfig, RouteDecision, RouteTarget, Trunk};
 
 use super::callers::{CARRIERS_MAX, Caller, Identity};
 use super::findings::{Cause, Findings};

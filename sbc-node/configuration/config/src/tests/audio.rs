@@ -1,7 +1,7 @@
 //! `[[sound]]`, and the keys of trunks and routes for audio.
 
-use sbc_core::media::{AudioCodec, Mos};
-use sbc_core::routing::DtmfMode;
+use sbc_contract::media::{AudioCodec, Mos};
+use sbc_contract::routing::DtmfMode;
 
 use super::*;
 

@@ -95,7 +95,7 @@ fn with_carrier(keys: &str) -> String {
 }
 
 /// The carrier as the front and each cell have it.
-fn carriers(shared: &str) -> [sbc_core::routing::TrunkConfig; 3] {
+fn carriers(shared: &str) -> [sbc_contract::routing::TrunkConfig; 3] {
     [front(shared), cell(1, shared), cell(2, shared)].map(|text| {
         let config = good(&text);
         assert_eq!(config.mistakes, []);

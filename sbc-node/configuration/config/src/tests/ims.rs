@@ -1,6 +1,6 @@
 //! The keys of an IMS core.
 
-use sbc_core::registrar::UpstreamMode;
+use sbc_contract::registrar::UpstreamMode;
 
 use super::{good, problems_in};
 

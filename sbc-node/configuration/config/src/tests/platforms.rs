@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
-    use sbc_core::routing::{Hold, MediaSecurity, OwnUser, SessionTimerMode, Transfers};
+    use sbc_contract::routing::{Hold, MediaSecurity, OwnUser, SessionTimerMode, Transfers};
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let key = rcgen::KeyPair::generate().unwrap();
@@ -75,7 +75,7 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
 
 #[test]
 fn the_keys_of_a_dialect_come_from_a_class_and_are_checked() {
-    use sbc_core::routing::{CallerHeader, DialledHeader, OwnUser};
+    use sbc_contract::routing::{CallerHeader, DialledHeader, OwnUser};
     let file = |keys: &str| {
         let trunk = "peers = \"sip.carrier.example\"";
         let own = MINIMAL.replace(trunk, &format!("{trunk}\nclass = \"c\""));

@@ -1,7 +1,7 @@
 //! Proxy mode: what a proxy cannot do is refused with its cause, by every way into the configuration.
 
-use sbc_core::routing::ProxyOptions;
-use sbc_core::rules::RuleDirection;
+use sbc_contract::routing::ProxyOptions;
+use sbc_contract::rules::RuleDirection;
 
 use super::*;
 use crate::succession::{Made, core_config};

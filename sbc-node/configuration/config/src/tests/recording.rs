@@ -1,6 +1,6 @@
 //! `[recording]`, and `record` of trunks and routes.
 
-use sbc_core::routing::{RecordMode, RecordPolicy};
+use sbc_contract::routing::{RecordMode, RecordPolicy};
 use sbc_recordings::{Disposal, Limits};
 
 use super::*;

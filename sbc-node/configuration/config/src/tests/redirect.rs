@@ -1,6 +1,6 @@
 //! Routes that answer with 302.
 
-use sbc_core::sip::Method;
+use sbc_contract::sip::Method;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! `[[rule]]`.
 
-use sbc_core::rules::RuleDirection;
+use sbc_contract::rules::RuleDirection;
 
 use super::*;
 

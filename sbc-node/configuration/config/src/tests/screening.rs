@@ -1,7 +1,7 @@
 //! `[[screen]]`, and the keys of trunks and `[stir]` for caller identity.
 
-use sbc_core::routing::ScreenAction;
-use sbc_core::stir::AttestationPolicy;
+use sbc_contract::routing::ScreenAction;
+use sbc_contract::stir::AttestationPolicy;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! `[[user]]`, tenants, feature codes, and phones on several interfaces.
 
-use sbc_core::registrar::Unreached;
-use sbc_core::routing::CallsBy;
+use sbc_contract::registrar::Unreached;
+use sbc_contract::routing::CallsBy;
 use sbc_policy::users::lookup::LookupConfig;
 
 use super::*;

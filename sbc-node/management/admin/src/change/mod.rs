@@ -23,15 +23,14 @@ use sbc_config::portal::taken_sources;
 use sbc_config::route_check::Scope;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::{LOSSES_REFUSAL, ProblemDocument, VerdictState};
-use sbc_rehearsal::replay::UNFINISHED;
-use sbc_runtime::Context;
-use sbc_runtime::names;
 use sbc_runtime::numbers::{NextVersion, RowCommit};
+use sbc_runtime::replay::UNFINISHED;
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::Trial;
 use sbc_runtime::versions::queue::{
     ChangeError, ChangeJob, ChangeJobs, ChangeOptions, ChangeResult, ReplayScope,
 };
+use sbc_runtime::{Context, names};
 use sbc_store::versions::VersionError;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use sbc_cluster::Command;
-use sbc_core::presence::StoredMessage;
+use sbc_contract::presence::StoredMessage;
 use sbc_history::{Erasure, NotANumber, PersonalCalls, PersonalNumber};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::record::v1 as wire;

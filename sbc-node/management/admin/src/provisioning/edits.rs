@@ -6,7 +6,7 @@ use std::str::FromStr;
 use parking_lot::Mutex;
 use sbc_base::printable;
 use sbc_config::provisioned::{Kind, Provisioned};
-use sbc_core::routing::{Number, NumberError, NumberPattern};
+use sbc_contract::routing::{Number, NumberError, NumberPattern};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
 use sbc_runtime::numbers::names_in;

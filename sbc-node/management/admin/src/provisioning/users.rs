@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use sbc_base::secret::Secret;
 use sbc_cluster::Rejection;
 use sbc_config::portal::{NewNames, UserRefusal};
-use sbc_core::digest::{Algorithm, NonceKey};
+use sbc_contract::digest::{Algorithm, NonceKey};
 use sbc_files::names::Filter;
 use sbc_lists::users::{Edit, Row};
 use sbc_policy::users::Source;

@@ -5,9 +5,9 @@
 
 use std::net::SocketAddr;
 
-use sbc_core::b2bua::{CallSummary, LegSummary};
-use sbc_core::sip::{self, Limits, UriRef};
-use sbc_core::user_id::UserId;
+use sbc_contract::sip::{self, Limits, UriRef};
+use sbc_contract::user_id::UserId;
+use sbc_contract::{CallSummary, LegSummary};
 use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::CallRecord;
@@ -226,7 +226,7 @@ impl Tenant {
         let last = format!("{}@{}", call.called_number, self.domain);
         let has_stayed = call.user.is_none_or(is_caller) || self.registrar.users.knows(&last);
         let holder = self.registrar.users.domain_of(call.called_number);
-        let has_left = sbc_core::registrar::is_public_number(call.called_number)
+        let has_left = sbc_contract::registrar::is_public_number(call.called_number)
             && holder.is_some_and(|domain| domain != self.domain());
         if self.has(called) && has_stayed && !has_left { Party::Own } else { Party::Foreign }
     }

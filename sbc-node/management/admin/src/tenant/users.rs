@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashSet;
-use sbc_core::digest::Algorithm;
-use sbc_core::names::{Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows};
+use sbc_contract::digest::Algorithm;
+use sbc_contract::names::{Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows};
 use sbc_files::names;
 use tonic::Status;
 

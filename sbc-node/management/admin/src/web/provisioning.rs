@@ -174,7 +174,7 @@ fn edit(
             (number, pb::ProvisionEdit { note, ..edit })
         }
     };
-    let pattern = |number: &str| number.parse::<sbc_core::routing::NumberPattern>().ok();
+    let pattern = |number: &str| number.parse::<sbc_contract::routing::NumberPattern>().ok();
     if !repeated.is_empty() && pattern(&repeated) != pattern(&edit.name) {
         return Err(Fault::new(StatusCode::UNPROCESSABLE_ENTITY, "the body has another number"));
     }

@@ -15,8 +15,8 @@ use asr::Asr;
 use latch::Latch;
 use recent::RecentCalls;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_core::contract::LegAudio;
-use sbc_core::media::Mos;
+use sbc_contract::LegAudio;
+use sbc_contract::media::Mos;
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Fate, Observation};

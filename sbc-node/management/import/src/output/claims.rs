@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::routing::Source;
+use sbc_contract::routing::Source;
 
 use crate::plan::{Admission, Origin, Party};
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use sbc_core::net::Transport;
+use sbc_contract::net::Transport;
 
 use crate::options::Options;
 use crate::plan::{Keys, Origin, Plan, create_private};

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::routing::Source;
+use sbc_contract::routing::Source;
 
 use super::claims::{Claims, Roles, roles};
 use crate::plan::{Admission, Keys, Origin, Party, Plan, Trunk};

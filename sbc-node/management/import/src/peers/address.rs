@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use hashbrown::HashSet;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::Transport;
-use sbc_core::routing::Source;
+use sbc_contract::net::Transport;
+use sbc_contract::routing::Source;
 
 use crate::import::{Import, Server};
 use crate::options::Options;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use sbc_base::cidr::Cidr;
-use sbc_core::routing::Source;
+use sbc_contract::routing::Source;
 
 use crate::columns::AddedCells;
 use crate::report::Place;

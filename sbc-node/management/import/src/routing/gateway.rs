@@ -1,6 +1,6 @@
 //! The changes that a gateway of drouting or lcr makes to the called number.
 
-use sbc_core::sip::percent_decode;
+use sbc_contract::sip::percent_decode;
 
 use crate::plan::Keys;
 use crate::row::{Row, Skip};

@@ -8,8 +8,8 @@ use std::io;
 
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::Transport;
-use sbc_core::routing::Source;
+use sbc_contract::net::Transport;
+use sbc_contract::routing::Source;
 
 use super::prefix_file::{self, PrefixFile, REJECT, add_step};
 use super::{gateway, local, pcre};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io;
 
-use sbc_core::routing::{ANY_PREFIX, MAX_PREFIX_LEN};
+use sbc_contract::routing::{ANY_PREFIX, MAX_PREFIX_LEN};
 
 use crate::plan::{Keys, List, Plan};
 use crate::row::{Row, Skip};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sbc_core::routing::{Field, RouteQuery, Routing, Table};
+use sbc_contract::routing::{Field, RouteQuery, Routing, Table};
 
 use crate::source::Memory;
 use crate::testing::{Imported, run};

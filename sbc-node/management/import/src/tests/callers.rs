@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::{Flow, InterfaceId, Transport};
-use sbc_core::routing::{Routing, Table};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
+use sbc_contract::routing::{Routing, Table};
 
 use super::peers::{source, trunk};
 use crate::source::Memory;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Instant;
 
-use sbc_core::net::{Flow, InterfaceId, Transport};
-use sbc_core::registrar::KnownUsers;
-use sbc_core::routing::{RouteQuery, Routing, Table};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
+use sbc_contract::registrar::KnownUsers;
+use sbc_contract::routing::{RouteQuery, Routing, Table};
 use sbc_files::time::{Utc, unix_ms};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Whatever the rows hold, the result passes `check`, and lets nobody call out.
 
 use proptest::prelude::*;
-use sbc_core::routing::RouteTarget;
+use sbc_contract::routing::RouteTarget;
 
 use crate::source::{Cells, Memory};
 use crate::testing::run;

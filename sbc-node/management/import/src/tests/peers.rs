@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sbc_core::net::{Flow, InterfaceId, Transport};
-use sbc_core::routing::{Routing, Strategy, Table, TrunkConfig};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
+use sbc_contract::routing::{Routing, Strategy, Table, TrunkConfig};
 
 use crate::source::Memory;
 use crate::testing::{Imported, run};

@@ -1,6 +1,6 @@
 //! Subscribers, aliases and speed dials.
 
-use sbc_core::digest::Algorithm;
+use sbc_contract::digest::Algorithm;
 
 use crate::source::Memory;
 use crate::testing::{Imported, run};

@@ -5,7 +5,7 @@
 //! - a user at another server: a route to that server.
 
 use hashbrown::HashMap;
-use sbc_core::registrar::UserSettings;
+use sbc_contract::registrar::UserSettings;
 use sbc_lists::users as file;
 
 use super::{Users, is_name, reads_back, route_elsewhere};
@@ -64,7 +64,7 @@ pub(super) fn convert(import: &mut Import<'_>, users: &mut Users) -> anyhow::Res
         let is_shared = domains_of_remotes[&alias].len() > 1;
         let is_extension = users.has_tenants()
             && alias_domain.as_deref().is_some_and(|domain| users.served(domain).is_some())
-            && !sbc_core::registrar::is_public_number(&alias);
+            && !sbc_contract::registrar::is_public_number(&alias);
         let domain = alias_domain.filter(|_| is_shared || is_extension);
         let route = route_elsewhere(&mut import.plan, &alias, &user, peer);
         let keys = Keys::new().with_list("domain", domain).and(route);

@@ -3,9 +3,9 @@
 use std::io::{BufWriter, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 
-use sbc_core::net::Transport;
-use sbc_core::registrar::RegistrarPolicy;
-use sbc_core::sip::UriRef;
+use sbc_contract::net::Transport;
+use sbc_contract::registrar::RegistrarPolicy;
+use sbc_contract::sip::UriRef;
 use sbc_files::time::{Utc, unix_ms};
 use serde_json::{Value, json};
 

@@ -12,7 +12,7 @@ mod subscribers;
 use anyhow::ensure;
 use hashbrown::{HashMap, HashSet};
 use sbc_base::printable;
-use sbc_core::registrar::is_public_number;
+use sbc_contract::registrar::is_public_number;
 use sbc_files::tables::Text;
 use sbc_lists::users as file;
 use sbc_lists::users::Edit;

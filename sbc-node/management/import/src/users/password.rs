@@ -1,7 +1,7 @@
 //! Finds the HA1 values of a subscriber, whose row may hold a password, hashes, or both.
 
 use md5::{Digest as _, Md5};
-use sbc_core::digest::Algorithm;
+use sbc_contract::digest::Algorithm;
 
 use crate::row::Row;
 use crate::text;

@@ -2,7 +2,7 @@
 //! another server becomes a route, because the file holds no hosts.
 
 use hashbrown::HashSet;
-use sbc_core::sip::percent_decode;
+use sbc_contract::sip::percent_decode;
 
 use super::{Users, route_elsewhere};
 use crate::import::Import;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
 use sbc_config::Config;
-use sbc_core::net::Transport;
-use sbc_core::registrar::aor_of;
-use sbc_core::routing::{Field, MediaSecurity, Routing, Table, TrunkConfig};
-use sbc_core::sip::UriRef;
-use sbc_core::user_id::UserId;
+use sbc_contract::net::Transport;
+use sbc_contract::registrar::aor_of;
+use sbc_contract::routing::{Field, MediaSecurity, Routing, Table, TrunkConfig};
+use sbc_contract::sip::UriRef;
+use sbc_contract::user_id::UserId;
 use sbc_proto::admin::v1 as pb;
 
 use crate::peers::flow_at;

@@ -2,8 +2,8 @@
 
 use hashbrown::HashMap;
 use sbc_config::Config;
-use sbc_core::fleet::{Fleet, Role};
-use sbc_core::routing::{CallLimits, TrunkConfig};
+use sbc_contract::fleet::{Fleet, Role};
+use sbc_contract::routing::{CallLimits, TrunkConfig};
 
 use super::calls::{Call, trunks};
 use super::outcome::{CallOutcome, End};

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use sbc_config::Config;
-use sbc_core::net::InterfaceId;
-use sbc_core::routing::{RouteConfig, RouteMatch, RouteTarget, Table, TrunkConfig, UserMatch};
-use sbc_core::sip::{UriRef, escape_user};
-use sbc_core::user_id::UserId;
+use sbc_contract::net::InterfaceId;
+use sbc_contract::routing::{RouteConfig, RouteMatch, RouteTarget, Table, TrunkConfig, UserMatch};
+use sbc_contract::sip::{UriRef, escape_user};
+use sbc_contract::user_id::UserId;
 
 use super::calls::{Call, Caller, Kind, becomes_emergency, trunks};
 use super::hours;
@@ -36,7 +36,7 @@ pub(super) struct Emergencies<'a> {
     pub(super) old: &'a Config,
     pub(super) new: &'a Config,
     pub(super) running: &'a Table,
-    /// See [`super::Replay::edited`].
+    /// See [`sbc_runtime::replay::Replay::edited`].
     pub(super) edited: Option<&'a BTreeSet<String>>,
 }
 

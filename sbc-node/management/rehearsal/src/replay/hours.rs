@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hashbrown::HashSet;
-use sbc_core::routing::{RouteTarget, RoutingConfig, Schedule};
+use sbc_contract::routing::{RouteTarget, RoutingConfig, Schedule};
 
 const WEEK_MINUTES: u64 = 7 * 24 * 60;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sbc_core::net::InterfaceId;
-use sbc_core::routing::{CallLimits, Permit, Routing, RoutingConfig, Table, TrunkConfig};
+use sbc_contract::net::InterfaceId;
+use sbc_contract::routing::{CallLimits, Permit, Routing, RoutingConfig, Table, TrunkConfig};
 
 use super::calls::Call;
 use super::outcome::{CallOutcome, End};

@@ -4,8 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use sbc_config::Config;
-use sbc_core::contract::CdrContact;
-use sbc_core::sip::{HeaderName, Message, NameAddr};
+use sbc_contract::CdrContact;
+use sbc_contract::sip::{HeaderName, Message, NameAddr};
 use sbc_files::names;
 
 /// Headers that differ from message to message, or that follow from others.
@@ -117,7 +117,7 @@ impl Leg {
             }
         }
         let mut media = String::new();
-        for stream in sbc_core::sdp::formats(invite.body()) {
+        for stream in sbc_contract::sdp::formats(invite.body()) {
             media.push_str(stream.protocol_str());
             stream.codecs().iter().for_each(|codec| media.extend([" ", codec.name]));
         }

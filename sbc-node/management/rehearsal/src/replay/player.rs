@@ -9,18 +9,16 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sbc_config::Config;
-use sbc_core::consult::{Question, Reply};
-use sbc_core::contract::{
-    self, Cdr, Command, Destination, Event, Input, Locate, Output, WallClock,
-};
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
-use sbc_core::queues::QueueOutcome;
-use sbc_core::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
-use sbc_core::routing::{Peer, RejectCause, Routing, Trunk};
+use sbc_contract::consult::{Question, Reply};
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
+use sbc_contract::queues::QueueOutcome;
+use sbc_contract::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
+use sbc_contract::routing::{Peer, RejectCause, Routing, Trunk};
+use sbc_contract::sip::{self, Limits, Message, Method, UriRef};
+use sbc_contract::user_id::UserId;
+use sbc_contract::{Cdr, Command, Destination, Event, Input, Locate, Output, ShardCore, WallClock};
 use sbc_core::shard::Core;
-use sbc_core::sip::{self, Limits, Message, Method, UriRef};
-use sbc_core::user_id::UserId;
 use sbc_policy::script::Shared;
 use sbc_record::peers::{PeerNames, WAITING_ROOM_TRUNK, is_internal_peer};
 
@@ -42,7 +40,7 @@ const HOST_BITS: [u8; 2] = [32, 128];
 const LOCATION: &str = "Geolocation: <https://replay.invalid/location>\r\n";
 
 pub(super) struct Player {
-    config: Arc<contract::Config>,
+    config: Arc<sbc_contract::Config>,
     peer_names: Arc<PeerNames>,
     guarded: Core,
     /// For calls from made-up addresses, about which access lists say nothing. Made when needed.
@@ -119,7 +117,7 @@ impl Player {
             true => &mut self.guarded,
             false => self.unguarded.get_or_insert_with(|| {
                 start(
-                    Arc::new(contract::Config { guard: None, ..(*self.config).clone() }),
+                    Arc::new(sbc_contract::Config { guard: None, ..(*self.config).clone() }),
                     self.now,
                 )
             }),
@@ -251,7 +249,7 @@ impl Player {
     }
 }
 
-fn start(config: Arc<contract::Config>, now: Instant) -> Core {
+fn start(config: Arc<sbc_contract::Config>, now: Instant) -> Core {
     let mut core = Core::new(config, [0; 32], WallClock::new(now, 0));
     // Shard 0 owns all users, and runs the script's timer. So this core asks for the phones of a user.
     core.set_place(1, 1);
@@ -259,7 +257,7 @@ fn start(config: Arc<contract::Config>, now: Instant) -> Core {
     core
 }
 
-fn interface(config: &contract::Config, id: InterfaceId) -> Option<&Interface> {
+fn interface(config: &sbc_contract::Config, id: InterfaceId) -> Option<&Interface> {
     config.interfaces.get(usize::from(id.0))
 }
 
@@ -274,7 +272,7 @@ fn name_of(host: &str, port: Option<u16>) -> String {
 struct Run<'a> {
     core: &'a mut Core,
     anchor: &'a mut FakeAnchor,
-    config: &'a contract::Config,
+    config: &'a sbc_contract::Config,
     peer_names: &'a PeerNames,
     call: &'a Call,
     /// Makes the branches of its INVITEs unique.
@@ -511,7 +509,7 @@ impl Run<'_> {
         let id = cdr.call.to_string();
         let mut invites: Vec<&(Flow, Message)> = self.invites.iter().collect();
         let sent = cdr.attempts.iter().filter(|attempt| attempt.cause.is_none());
-        let leg = |attempt: &contract::CdrAttempt| {
+        let leg = |attempt: &sbc_contract::CdrAttempt| {
             let at = invites.iter().position(|(flow, _)| Some(flow.remote) == attempt.peer)?;
             let (flow, invite) = invites.remove(at);
             Some(self.leg(&attempt.trunk, flow, invite, &id))

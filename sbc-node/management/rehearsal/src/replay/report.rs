@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use sbc_config::Config;
-use sbc_core::routing::{Table, TrunkConfig};
+use sbc_contract::routing::{Table, TrunkConfig};
 use sbc_files::names;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;

@@ -9,18 +9,18 @@ use std::time::Instant;
 use hashbrown::{HashMap, HashSet};
 use sbc_base::cidr::Cidr;
 use sbc_config::{Config, Keys};
-use sbc_core::contract::{self, RegistrarConfig};
-use sbc_core::digest::Algorithm;
-use sbc_core::fleet::{Fleet, Role};
-use sbc_core::guard::{Guard, GuardConfig, PikeMode};
-use sbc_core::net::{Flow, InterfaceId, Transport};
-use sbc_core::registrar::{ChangedSettings, Flows, Replays, Users};
-use sbc_core::routing::{
+use sbc_contract::digest::Algorithm;
+use sbc_contract::fleet::{Fleet, Role};
+use sbc_contract::guard::{Guard, GuardConfig, PikeMode};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
+use sbc_contract::registrar::{ChangedSettings, Flows, Replays, Users};
+use sbc_contract::routing::{
     CallLimits, GroupConfig, Routing, RoutingConfig, Source, Strategy, Table, TrunkConfig,
 };
-use sbc_core::script::Source as _;
-use sbc_core::stir::{Customer, Signer, Statement, Traced};
-use sbc_core::user_id::UserId;
+use sbc_contract::script::Source as _;
+use sbc_contract::stir::{Customer, Signer, Statement, Traced};
+use sbc_contract::user_id::UserId;
+use sbc_contract::{self as contract, RegistrarConfig};
 use sbc_policy::script::{LuaSource, ScriptConfig, Shared};
 
 use super::calls::{Call, trunks};

@@ -3,11 +3,14 @@
 mod emergency;
 mod fleet;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::sample::subsequence;
-use sbc_config as config;
+use sbc_config::{self as config, Keys};
+use sbc_contract::routing::Table;
+use sbc_policy::script::Shared;
 
 use super::*;
 
@@ -143,7 +146,7 @@ impl Running {
             now_ms: NOW_MS,
             deadline: Instant::now() + time,
         };
-        replay.run(&pb::SampleCallsReply { even: calls.to_vec(), ..Default::default() })
+        super::run(&replay, &pb::SampleCallsReply { even: calls.to_vec(), ..Default::default() })
     }
 
     fn replay(&self, new: Edits<'_>, calls: &[pb::SampledCall]) -> pb::ReplayReport {

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 const COUNT_BYTES: usize = size_of::<u16>();
 pub(super) const HEAD_BYTES: usize = size_of::<u64>() + size_of::<u8>() + size_of::<u32>();

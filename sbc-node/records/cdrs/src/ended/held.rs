@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sbc_cluster::Tables;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::bundle::{self, Bundle, Head};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sbc_cluster::{BATCHES, Command, NodeId, ROWS_MAX, RowWrite, Tables, VERSIONS};
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::bundle::{self, Bundle, HEAD_BYTES};
 use super::held::{HeldCdr, bundles_of, single_name};

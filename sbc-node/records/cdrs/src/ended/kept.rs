@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::ledger::End;
 

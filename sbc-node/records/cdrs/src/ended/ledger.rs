@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cluster::{CommandResult, ProposeError};
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::held::HeldCdr;
 

@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::ledger::{Doubt, End};
 use crate::journal::{self, Journal};

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::ledger::{DialogOwner, Doubt, End, Replica};
 use super::{UNSETTLED_MAX, millis};

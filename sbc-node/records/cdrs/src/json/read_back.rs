@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use sbc_core::contract::{EndCause, EndedBy, RecordingTarget, Refused};
-use sbc_core::grounds::{Barred, Grounds, Unusable};
-use sbc_core::media::{Encryption, Interval, Quality, Suite};
-use sbc_core::net::TlsFault;
-use sbc_core::routing::RejectCause;
+use sbc_contract::grounds::{Barred, Grounds, Unusable};
+use sbc_contract::media::{Encryption, Interval, Quality, Suite};
+use sbc_contract::net::TlsFault;
+use sbc_contract::routing::RejectCause;
+use sbc_contract::{EndCause, EndedBy, RecordingTarget, Refused};
 use sbc_record::CallRecord;
 use serde_json::{Value, json};
 
@@ -132,12 +132,12 @@ prop_compose! {
         cdr.billing.transfer_of = Some(cdr.call);
         cdr.billing.nas = cdr.a.media;
         cdr.billing.first_node = Some("n0".into());
-        cdr.billing.vector = sbc_core::charging_vector::ChargingVector::parse("icid-value=1;orig-ioi=a;term-ioi=b;transit-ioi=t.1").map(Into::into);
-        let signature = sbc_core::passport::Signature { attestation: Some('A'), origid: Some(text.as_str().into()), certificate: text.as_str().into() };
+        cdr.billing.vector = sbc_contract::charging_vector::ChargingVector::parse("icid-value=1;orig-ioi=a;term-ioi=b;transit-ioi=t.1").map(Into::into);
+        let signature = sbc_contract::passport::Signature { attestation: Some('A'), origid: Some(text.as_str().into()), certificate: text.as_str().into() };
         let word = || Some(text.as_str().into());
         let (received, sent) = (Some(signature.clone()), Some(signature));
-        cdr.billing.identity = Some(Box::new(sbc_core::contract::CdrIdentity { asserted: word(), verstat: word(), received, sent, rule: word(), action: word() }));
-        let contact = |tried: &CdrAttempt| sbc_core::contract::CdrContact { trunk: tried.peer.map(|_| tried.trunk.clone()), uri: text.clone() };
+        cdr.billing.identity = Some(Box::new(sbc_contract::CdrIdentity { asserted: word(), verstat: word(), received, sent, rule: word(), action: word() }));
+        let contact = |tried: &CdrAttempt| sbc_contract::CdrContact { trunk: tried.peer.map(|_| tried.trunk.clone()), uri: text.clone() };
         cdr.billing.contacts = attempts.iter().map(contact).collect();
         cdr.attempts = attempts;
         cdr.media = streams.into_iter().map(|(a, b)| StreamStats { a, b, ..StreamStats::default() }).collect();
@@ -149,11 +149,11 @@ prop_compose! {
             Box::new(bot)
         });
         cdr.billing.queue = cdr.ringing_ms.map(|_| {
-            let outcome = sbc_core::queues::QueueOutcome::Offer;
+            let outcome = sbc_contract::queues::QueueOutcome::Offer;
             let name: std::sync::Arc<str> = text.as_str().into();
-            let turned_away = vec![(name.clone(), sbc_core::queues::QueueOutcome::Full)];
-            let plain = sbc_core::queues::QueueVisit::new(name.clone(), outcome);
-            Box::new(sbc_core::queues::QueueVisit { agent: Some(name), turned_away, ..plain })
+            let turned_away = vec![(name.clone(), sbc_contract::queues::QueueOutcome::Full)];
+            let plain = sbc_contract::queues::QueueVisit::new(name.clone(), outcome);
+            Box::new(sbc_contract::queues::QueueVisit { agent: Some(name), turned_away, ..plain })
         });
         cdr.billing.skipped_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
         cdr.media.iter_mut().for_each(|stream| stream.b.is_receive_only = true);

@@ -5,19 +5,19 @@
 use std::net::SocketAddr;
 
 use media_types::{AudioCodec, AudioFormat};
-use sbc_core::call_id::CallId;
-use sbc_core::charging_vector::ChargingVector;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::charging_vector::ChargingVector;
+use sbc_contract::grounds::{Barred, Grounds, LimitReached, Unusable};
+use sbc_contract::media::{
+    Encryption, FaxReport, Interval, Mos, Quality, Side, SideStats, StreamStats, Suite, Transcoding,
+};
+use sbc_contract::net::{TlsFault, Transport};
+use sbc_contract::queues::{QueueOutcome, QueueVisit};
+use sbc_contract::routing::{RejectCause, TrunkConfig};
+use sbc_contract::{
     AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, EndCause, EndedBy, Gap,
     RecordingFailure, RecordingFault, RecordingPart, RecordingTarget, Refused,
 };
-use sbc_core::grounds::{Barred, Grounds, LimitReached, Unusable};
-use sbc_core::media::{
-    Encryption, FaxReport, Interval, Mos, Quality, Side, SideStats, StreamStats, Suite, Transcoding,
-};
-use sbc_core::net::{TlsFault, Transport};
-use sbc_core::queues::{QueueOutcome, QueueVisit};
-use sbc_core::routing::{RejectCause, TrunkConfig};
 
 /// A text with every kind of character that needs an escape, and some that need none.
 const AWKWARD: &str = "a\"\\\u{0}\u{1f}\u{7f}\t\r\n/grün☎\u{2028}";
@@ -282,7 +282,7 @@ fn calls() -> Vec<Cdr> {
 
 #[test]
 fn the_fields_of_a_text_keep_their_bytes() {
-    use sbc_core::contract::{CdrText, TextFate};
+    use sbc_contract::{CdrText, TextFate};
     let mut cdr = plain(6);
     let (said, receipt_of) = (Some("UNDELIV".to_owned()), Some(CallId(7)));
     let text = CdrText { fate: TextFate::Undelivered, parts: 2, said, receipt_of };

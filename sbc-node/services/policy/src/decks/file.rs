@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sbc_core::routing::{Price, Rate, RateTable};
+use sbc_contract::routing::{Price, Rate, RateTable};
 use sbc_files::tables::{Faults, Form, Row, Text, number, period, plain_name, read_rows, whole};
 
 use super::codes::{codes, without_dialled};

@@ -17,7 +17,7 @@ use anyhow::Context as _;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_core::routing::{Deck, RateTable};
+use sbc_contract::routing::{Deck, RateTable};
 use sbc_files::tables::Faults;
 use sbc_sql::{Database, DatabaseConfig};
 

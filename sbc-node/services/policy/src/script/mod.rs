@@ -25,8 +25,8 @@ use mlua::{
     AnyUserData, Function, HookTriggers, IntoLua as _, Lua, LuaOptions, MultiValue, StdLib, Thread,
     Value, VmState,
 };
-use sbc_core::consult::LookUp;
-use sbc_core::script::{Hook, HookResult, Scene, Script, Source};
+use sbc_contract::consult::LookUp;
+use sbc_contract::script::{Hook, HookResult, Scene, Script, Source};
 
 use journal::{Change, Journal};
 pub use replicate::replicate;
@@ -231,7 +231,7 @@ impl LuaScript {
         if waiting.thread.status() != ThreadStatus::Resumable {
             let request = waiting.request.take::<Request>()?;
             self.spare = Some(waiting.thread);
-            if matches!(request.decision, sbc_core::consult::Decision::Redirect(..))
+            if matches!(request.decision, sbc_contract::consult::Decision::Redirect(..))
                 && waiting.hook != Hook::Request
             {
                 return Err(mlua::Error::runtime("req:redirect works only in on_request"));

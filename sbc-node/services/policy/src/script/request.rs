@@ -17,10 +17,10 @@ use mlua::{
     AnyUserData, FromLua, Lua, MetaMethod, Table, UserData, UserDataFields, UserDataMethods, Value,
     Variadic,
 };
-use sbc_core::consult::{Decision, Destination, RedirectTo};
-use sbc_core::routing::{RedirectExtra, RedirectWith};
-use sbc_core::rules::{Name, Part, Refusal};
-use sbc_core::script::{Scene, Vars};
+use sbc_contract::consult::{Decision, Destination, RedirectTo};
+use sbc_contract::routing::{RedirectExtra, RedirectWith};
+use sbc_contract::rules::{Name, Part, Refusal};
+use sbc_contract::script::{Scene, Vars};
 use sbc_files::tables::dialled;
 
 /// Maximum number of a call's variables, and of its CDR fields; and the maximum length of each name

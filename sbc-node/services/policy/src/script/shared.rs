@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use mlua::{Lua, Table, Value, Variadic};
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, Source, samples};
-use sbc_core::script::Hook;
+use sbc_contract::script::Hook;
 use sbc_files::time::unix_ms;
 
 use super::ScriptStats;

@@ -1,8 +1,8 @@
 //! Scripts that read, change, look up, loop and fail.
 
-use sbc_core::consult::{Decision, Findings};
-use sbc_core::rules::Draft;
-use sbc_core::sip::{Limits, parse};
+use sbc_contract::consult::{Decision, Findings};
+use sbc_contract::rules::Draft;
+use sbc_contract::sip::{Limits, parse};
 
 use super::*;
 
@@ -222,7 +222,7 @@ fn a_script_knows_the_last_target_and_writes_fields_of_the_record() {
              if sbc.lookup("next", last.trunk) then req:route("two") end
            end"#,
     );
-    let tried = vec![sbc_core::script::Tried {
+    let tried = vec![sbc_contract::script::Tried {
         trunk: "one".into(),
         peer: Some("192.0.2.1:5060".parse().unwrap()),
         status: 486,
@@ -314,8 +314,8 @@ fn the_limited_library_gives_the_results_and_errors_of_lua() {
 
 #[test]
 fn a_redirection_has_targets_and_options_and_belongs_to_a_new_call() {
-    use sbc_core::consult::{Destination, RedirectTo};
-    use sbc_core::routing::RedirectWith;
+    use sbc_contract::consult::{Destination, RedirectTo};
+    use sbc_contract::routing::RedirectWith;
 
     let run = |hook: Hook, arguments: &str| {
         let text = format!("function {}(req) req:redirect({arguments}) end", hook.function());

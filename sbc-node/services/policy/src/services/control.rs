@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use parking_lot::{Mutex, MutexGuard};
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_core::consult::{Decision, Destination, Subject};
+use sbc_contract::consult::{Decision, Destination, Subject};
 use sbc_files::tables::dialled;
 use sbc_http::{Endpoint, Service};
 use serde::Deserialize;

@@ -32,11 +32,10 @@ use futures_util::future::{join_all, join3};
 use hashbrown::HashMap;
 use sbc_base::alarm::{Alarm, distinct};
 use sbc_base::supervisor::supervised;
-use sbc_core::consult::{Consulting, Decision, Findings, LookUp, Question, Reply, Subject};
-use sbc_core::contract::{Input, ResolveId};
-use sbc_core::routing::LookupAnswer;
-use sbc_core::shard::Core;
-use sbc_core::sip::{UriRef, bare_user};
+use sbc_contract::consult::{Consulting, Decision, Findings, LookUp, Question, Reply, Subject};
+use sbc_contract::routing::LookupAnswer;
+use sbc_contract::sip::{UriRef, bare_user};
+use sbc_contract::{DynCore, Input, ResolveId};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -366,7 +365,7 @@ impl Source for Services {
 async fn serve(
     services: Arc<Services>,
     mut questions: mpsc::Receiver<PendingQuestion>,
-    shards: Arc<[Handle<Core>]>,
+    shards: Arc<[Handle<DynCore>]>,
 ) {
     while let Some(PendingQuestion { shard, id, question }) = questions.recv().await {
         let (services, handle) = (Arc::clone(&services), shards.get(shard).cloned());
@@ -381,7 +380,10 @@ async fn serve(
 }
 
 /// Starts the services on the current runtime; returns the channel for questions.
-pub fn start(services: &Arc<Services>, shards: Vec<Handle<Core>>) -> mpsc::Sender<PendingQuestion> {
+pub fn start(
+    services: &Arc<Services>,
+    shards: Vec<Handle<DynCore>>,
+) -> mpsc::Sender<PendingQuestion> {
     let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
     tokio::spawn(supervised("services", serve(Arc::clone(services), questions, Arc::from(shards))));
     sender

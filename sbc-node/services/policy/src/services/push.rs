@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sbc_core::consult::{Wake, WakeReason};
+use sbc_contract::consult::{Wake, WakeReason};
 use sbc_http::{Endpoint, Service};
 use serde_json::json;
 
@@ -86,8 +86,8 @@ fn body(wake: &Wake) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_core::consult::WakeCall;
-    use sbc_core::registrar::PushTarget;
+    use sbc_contract::consult::WakeCall;
+    use sbc_contract::registrar::PushTarget;
 
     #[test]
     fn the_server_gets_what_the_phone_has_registered() {

@@ -21,8 +21,8 @@ use anyhow::Context as _;
 use hashbrown::HashMap;
 use rustls::sign::SigningKey;
 use sbc_base::metrics::{Sample, Source, samples};
-use sbc_core::passport::{reached, read_all};
-use sbc_core::stir::{Customer, Signer, Statement, Traced};
+use sbc_contract::passport::{reached, read_all};
+use sbc_contract::stir::{Customer, Signer, Statement, Traced};
 
 pub use verify::{Policy, Verifier, VerifierConfig};
 

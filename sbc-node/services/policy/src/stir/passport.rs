@@ -3,7 +3,7 @@
 use data_encoding::BASE64URL_NOPAD;
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey;
-use sbc_core::stir::Statement;
+use sbc_contract::stir::Statement;
 
 pub(super) const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 
@@ -58,8 +58,8 @@ fn fixed(der: &[u8]) -> Option<[u8; 64]> {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::passport::read;
-    use sbc_core::stir::Attestation;
+    use sbc_contract::passport::read;
+    use sbc_contract::stir::Attestation;
 
     use super::*;
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
-use sbc_core::consult::{Subject, Verified};
-use sbc_core::stir::{Attestation, Customer, Signer as _, Statement, Traced};
+use sbc_contract::consult::{Subject, Verified};
+use sbc_contract::stir::{Attestation, Customer, Signer as _, Statement, Traced};
 use sbc_edge::transport::{revocation, tls};
 use sbc_files::time::unix_ms;
 use sbc_http::HttpResponse;
@@ -150,7 +150,7 @@ fn download(web: &Arc<Mutex<Web>>) -> Download {
 
 fn subject(identities: impl IntoIterator<Item = String>) -> Subject {
     Subject {
-        id: sbc_core::call_id::CallId(1),
+        id: sbc_contract::call_id::CallId(1),
         trunk: "one".into(),
         source: "192.0.2.1".parse().unwrap(),
         user: None,
@@ -400,7 +400,7 @@ fn a_call_is_signed_with_the_key_of_its_tenant_its_trunk_its_class_or_the_provid
     let certificate = |config: &KeyRingConfig, trunk, class, tenant| {
         let ring = KeyRing::read(config, Arc::default()).unwrap();
         let value = ring.sign(Customer { trunk, class, tenant }, 1, &caller("2"))?;
-        Some(sbc_core::passport::read(&value).unwrap().url)
+        Some(sbc_contract::passport::read(&value).unwrap().url)
     };
     for (trunk, class, tenant, expected) in [
         ("acme", Some("resellers"), Some("A.example"), "tenant"),

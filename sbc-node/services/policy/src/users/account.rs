@@ -1,8 +1,8 @@
 //! A user as a row of a database, in our own columns or in those of the table `subscriber` of
 //! Kamailio and OpenSIPS. Chooses the row that a login means, and derives its credentials.
 
-use sbc_core::digest::Algorithm;
-use sbc_core::registrar::{AskUser, User, UserSettings};
+use sbc_contract::digest::Algorithm;
+use sbc_contract::registrar::{AskUser, User, UserSettings};
 
 /// The columns of a row; `None` for one that is missing. NULL is an empty text. No `Debug`: it holds
 /// credentials.

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::supervised;
-use sbc_core::contract::{Input, ResolveId};
-use sbc_core::registrar::{AskUser, DirectoryReply};
-use sbc_core::shard::Core;
+use sbc_contract::registrar::{AskUser, DirectoryReply};
+use sbc_contract::{DynCore, Input, ResolveId};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::Handle;
 use sbc_edge::telemetry::metrics::Metrics;
@@ -211,7 +210,7 @@ impl Lookup {
 pub async fn serve(
     lookup: Arc<Lookup>,
     mut questions: mpsc::Receiver<Question>,
-    shards: Arc<[Handle<Core>]>,
+    shards: Arc<[Handle<DynCore>]>,
 ) {
     while let Some(Question { shard, id, ask }) = questions.recv().await {
         let (lookup, handle) = (Arc::clone(&lookup), shards.get(shard).cloned());
@@ -228,7 +227,7 @@ pub async fn serve(
 /// Starts the lookups on the current runtime; returns the channel for questions.
 pub fn start(
     lookup: &Arc<Lookup>,
-    shards: Vec<Handle<Core>>,
+    shards: Vec<Handle<DynCore>>,
     metrics: &Metrics,
 ) -> mpsc::Sender<Question> {
     metrics.register(Arc::clone(&lookup.stats));

@@ -17,8 +17,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
-use sbc_core::digest::Algorithm;
-use sbc_core::registrar::{APPEARANCES_MAX, User, UserSettings, Users};
+use sbc_contract::digest::Algorithm;
+use sbc_contract::registrar::{APPEARANCES_MAX, User, UserSettings, Users};
 use sbc_files::tables::{Faults, Text};
 use sbc_lists::users as file;
 use sbc_lists::users::Row;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use sbc_core::registrar::AskUser;
+use sbc_contract::registrar::AskUser;
 use sbc_sql::{Database, DatabaseConfig, Row};
 
 use super::account::{self, Account, AccountUser, Login};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::contract::{Config, Output, RegistrarConfig, WallClock};
+use sbc_core::contract::{Config, Output, RegistrarConfig, ShardCore, WallClock};
 use sbc_core::digest::{Account, Algorithm, Answerer, NonceKey};
 use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};

@@ -44,7 +44,7 @@ fn read_registrations(data: &[u8]) {
         device: 1,
         registration: Arc::new(ImsRegistration { service_route: Vec::new(), identities }),
     };
-    if !crate::reginfo::ended_identities(data, &phone).is_empty() {
+    if !crate::b2bua::ended_identities(data, &phone).is_empty() {
         assert!(String::from_utf8_lossy(data).contains("state"));
     }
 }

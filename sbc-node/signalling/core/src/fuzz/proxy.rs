@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::contract::{Config, Input, Output, ResolveError, WallClock};
+use crate::contract::{Config, Input, Output, ResolveError, ShardCore, WallClock};
 use crate::fixtures;
 use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, Interface, InterfaceId, Mode, Transport};

@@ -8,7 +8,6 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use super::Core;
 use super::link::is_link;
 use super::received::answer_alone;
 use crate::b2bua::{Cx, Env, Refuse, is_emergency_arrival};
@@ -18,24 +17,6 @@ use crate::presence::Package;
 use crate::routing::RejectCause;
 use crate::sip::{HeaderName, Message, Method, NameAddr};
 use crate::transaction::RequestKey;
-
-impl Core {
-    /// Whether data from this flow may be processed. Ask this for every datagram, connection and
-    /// stream message where it is received, before it is parsed or passed to its shard.
-    pub fn accepts_data(&self, now: Instant, flow: &Flow) -> bool {
-        accepts_data(&self.env, now, flow)
-    }
-
-    /// Whether an accepted connection may stay; ask once for each.
-    pub fn accepts_connection(&self, now: Instant, flow: &Flow) -> bool {
-        let env = &self.env;
-        let Some(guard) = &env.config.guard else { return true };
-        let secure = flow.transport.is_secure();
-        let trunk = || env.routing.identify(flow).is_some_and(|trunk| !trunk.is_open());
-        accepts_data(env, now, flow)
-            && (!secure || guard.handshake(now, flow, trunk) == Verdict::Pass)
-    }
-}
 
 /// Whether a datagram may be parsed; `false` drops it.
 pub(super) fn accepts_data(env: &Env, now: Instant, flow: &Flow) -> bool {

@@ -10,28 +10,23 @@ use rand::Rng;
 
 use super::configure::{configure, start_script};
 use super::link::Link;
-use super::outside_ladder;
 use super::own_requests::OwnCx;
 use super::received::Received;
 use super::register_replies::{self, Commit};
 use super::stateless_register::{self, StatelessRegister};
 use super::stun_pings::StunPings;
-use super::{Prober, Registrant, proxied, waiting_room};
-use crate::b2bua::served;
+use super::{Prober, Registrant, outside_ladder, proxied, waiting_room};
 use crate::b2bua::{
-    CacheStats, CallSummary, CallTable, CallViews, ClientResult, Control, Cx, Dial, Env,
-    InboundRequest, NodeState, NotDialled, Obstacle, Purpose, Recordings, Referral, Settings,
-    Stats, SubKey, Users,
+    CallTable, CallViews, ClientResult, Cx, Env, InboundRequest, NodeState, Purpose, Recordings,
+    Referral, Settings, SubKey, Users, served,
 };
-use crate::call_id::CallId;
 use crate::consult::Reply;
 use crate::contract::{
-    Census, Command, Config, Destination, Direction, Event, HandOverRound, Input, Output, WallClock,
+    Command, Config, Destination, Direction, Event, Input, Output, Stats, WallClock,
 };
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
-use crate::net::{Flow, InterfaceId};
-use crate::presence::{Mwi, PresenceUpdate, StoredMessage};
+use crate::net::Flow;
 use crate::proxy::Proxy;
 use crate::routing::{PeerProblem, Routing};
 use crate::sip::{self, Limits, Message, Method};
@@ -48,9 +43,9 @@ pub struct Core {
     pub(super) proxy: Option<Box<Proxy>>,
     pub(super) link: Link,
     /// Present only on the shard that probes the trunks.
-    prober: Option<Prober>,
+    pub(super) prober: Option<Prober>,
     /// Registers with trunks; present on the same shard as `prober`.
-    registrant: Option<Registrant>,
+    pub(super) registrant: Option<Registrant>,
     /// STUN keepalives to the registrar's phones.
     stun: StunPings,
     /// Buffers for messages that arrive together, kept to reuse their memory.
@@ -92,8 +87,7 @@ impl Core {
             watches: Default::default(),
             stats: Stats::default(),
             bugs: Default::default(),
-            #[cfg(test)]
-            ways: Vec::new(),
+            initiations: cfg!(test).then(Vec::new),
         };
         let mut proxy = None;
         proxied::configure(&mut proxy, &mut env, now);
@@ -125,11 +119,6 @@ impl Core {
         self.registrant = Some(registrant);
     }
 
-    /// Number of registrations with trunks that are being withdrawn.
-    pub fn registrations_leaving(&self) -> usize {
-        self.registrant.as_ref().map_or(0, Registrant::leaving)
-    }
-
     /// Traces a share of the calls: emits [`Event::Trace`] for each message of calls whose id
     /// is below this number. 0 traces none, the largest number all.
     pub fn sample(&mut self, below: u64) {
@@ -147,23 +136,6 @@ impl Core {
     pub fn start_script(&mut self, now: Instant) {
         let source = self.env.config.script.clone();
         start_script(&mut self.env, now, source.as_ref());
-    }
-
-    /// The shard that owns the bindings of an address of record (`user@domain`).
-    pub fn shard_of_aor(&self, aor: &str) -> u32 {
-        let hint = self.env.txn.ids_ref().hints().hash(aor.to_ascii_lowercase().as_bytes());
-        hint.shard(self.env.node.shards())
-    }
-
-    /// Whether this shard owns the bindings of an address of record.
-    pub fn owns_aor(&self, aor: &str) -> bool {
-        self.shard_of_aor(aor) == self.env.node.shard()
-    }
-
-    /// Probes the peers of a trunk at once; `false` if this shard does not probe it.
-    pub fn probe_now(&mut self, now: Instant, trunk: &str) -> bool {
-        let mut cx = OwnCx::new(&mut self.env, now);
-        self.prober.as_mut().is_some_and(|prober| prober.probe_now(&mut cx, trunk))
     }
 
     /// Handles one input. Drain [`Core::poll`] afterwards.
@@ -431,22 +403,6 @@ impl Core {
         self.env.clock = clock;
     }
 
-    /// Takes a reading of the time of day. If the clock has stepped, the times of calls,
-    /// registrations and subscriptions step with it, so that their durations and lifetimes stay.
-    pub fn follow_clock(&mut self, reading: WallClock) {
-        let Some(step) = self.env.clock.follow(reading) else { return };
-        self.calls.step_clock(step);
-        self.calls.relays.subscriptions.step_clock(step);
-        self.env.node.groups.step_clock(step);
-        self.users.cache.renewals.proofs.clear();
-        if let Some(registrar) = &mut self.users.registrar {
-            registrar.step_clock(|time_ms| step.apply(time_ms));
-        }
-        if let Some(presence) = &mut self.users.presence {
-            presence.step_clock(|time_ms| step.apply(time_ms));
-        }
-    }
-
     /// The hint of a raw SIP message or STUN response, which identifies its shard.
     pub fn hint(&self, message: &[u8]) -> ShardHint {
         if stun::is_stun(message) {
@@ -454,53 +410,6 @@ impl Core {
         }
         let aliases = self.users.registrar.as_ref().map(|r| &*r.policy().domain_aliases);
         self.env.txn.ids_ref().hints().of_message_with(message, aliases)
-    }
-
-    pub fn stats(&self) -> Stats {
-        let calls = self.calls.len() + self.env.node.groups.suspended_calls();
-        let proxy = self.proxy.as_deref().map(Proxy::stats).unwrap_or_default();
-        Stats { calls: calls as u64, proxy, ..self.env.stats }
-    }
-
-    pub fn cache_stats(&self) -> CacheStats {
-        self.users.cache.stats
-    }
-
-    /// Counters of BLF, presence and stored messages.
-    pub fn presence_stats(&self) -> crate::presence::Stats {
-        self.users.presence.as_ref().map(|p| p.stats()).unwrap_or_default()
-    }
-
-    /// Sets the MWI state of a user, whichever shard owns it.
-    pub fn set_waiting(&mut self, now: Instant, anchor: &mut dyn Anchor, aor: &str, waiting: Mwi) {
-        let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
-        served::send_update(&mut cx, aor, PresenceUpdate::Mwi(waiting));
-        self.settle(now, anchor);
-    }
-
-    /// The number of this shard's stored messages that `is_wanted` selects by user and content.
-    pub fn count_messages(&self, is_wanted: impl Fn(&str, &StoredMessage) -> bool) -> usize {
-        self.users.presence.as_ref().map_or(0, |presence| presence.find_messages(is_wanted).len())
-    }
-
-    /// Deletes the messages that [`Core::count_messages`] counts, and returns their number.
-    pub fn erase_messages(
-        &mut self,
-        now: Instant,
-        anchor: &mut dyn Anchor,
-        is_wanted: impl Fn(&str, &StoredMessage) -> bool,
-    ) -> usize {
-        let Some(presence) = &mut self.users.presence else { return 0 };
-        let found = presence.find_messages(is_wanted);
-        for (aor, id) in &found {
-            presence.drop_message(aor, *id);
-        }
-        self.settle(now, anchor);
-        found.len()
-    }
-
-    pub fn transaction_stats(&self) -> transaction::Stats {
-        self.env.txn.stats()
     }
 
     /// Whether nothing is left: no call, no transaction, no timer, no output.
@@ -520,73 +429,14 @@ impl Core {
             && self.proxy.as_deref().is_none_or(Proxy::is_idle)
     }
 
-    /// Snapshots of all calls, in no particular order.
-    pub fn calls(&self) -> impl Iterator<Item = CallSummary> + '_ {
-        self.calls.iter().map(CallSummary::of)
-    }
-
-    /// The ids of all calls, which cost much less than their snapshots.
-    pub fn census(&self) -> Census {
-        Census::of(&self.calls, &self.env)
-    }
-
-    /// A snapshot of one call.
-    pub fn call(&self, id: CallId) -> Option<CallSummary> {
-        self.calls.find(id).map(CallSummary::of)
-    }
-
-    /// Changes a call that is up. Drain [`Core::poll`] afterwards.
-    ///
-    /// # Errors
-    /// The reason why the call cannot be changed now.
-    pub fn control(
-        &mut self,
-        now: Instant,
-        anchor: &mut dyn Anchor,
-        call: CallId,
-        control: &Control,
-    ) -> Result<(), Obstacle> {
-        let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
-        let result = self.calls.control(&mut cx, call, control);
-        self.settle(now, anchor);
-        result
-    }
-
-    /// Starts a call for a user, whose phones ring first.
-    ///
-    /// # Errors
-    /// The reason why the call is not started.
-    pub fn dial(
-        &mut self,
-        now: Instant,
-        anchor: &mut dyn Anchor,
-        dial: &Dial,
-    ) -> Result<CallId, NotDialled> {
-        let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
-        let result = self.calls.dial(&mut cx, dial);
-        self.settle(now, anchor);
-        result
-    }
-
-    /// Prepares the calls of address groups for a move: writes and suspends those that ring, and ends
-    /// those that cannot move. Returns the number of calls that need another round. Drain
-    /// [`Core::poll`] afterwards. A [`Command::Group`] ends the move.
-    pub fn hand_over(
-        &mut self,
-        now: Instant,
-        anchor: &mut dyn Anchor,
-        groups: &[u32],
-        round: HandOverRound,
-    ) -> usize {
-        let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
-        let waiting = self.calls.hand_over(&mut cx, groups, round);
-        self.settle(now, anchor);
-        waiting
-    }
-
     /// Lets a call find a broken invariant, as in production.
     #[cfg(test)]
-    pub(crate) fn break_call(&mut self, now: Instant, anchor: &mut dyn Anchor, call: CallId) {
+    pub(crate) fn break_call(
+        &mut self,
+        now: Instant,
+        anchor: &mut dyn Anchor,
+        call: crate::call_id::CallId,
+    ) {
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
         if let Some(key) = self.calls.key_of(call) {
             self.calls.break_call(&mut cx, key);
@@ -594,26 +444,8 @@ impl Core {
         self.settle(now, anchor);
     }
 
-    /// Whether a call or subscription that began before `until_ms` (Unix milliseconds) has a leg on an
-    /// interface.
-    pub fn interface_used(&self, interface: InterfaceId, until_ms: u64) -> bool {
-        self.calls.relays.subscriptions.uses(interface, until_ms)
-            || self.calls.iter().any(|call| call.uses(interface, until_ms))
-    }
-
-    /// The shard's registrar; `None` if there is none. Changes made through it are replicated with
-    /// the next tick at the latest.
-    pub fn registrar(&mut self) -> Option<&mut crate::registrar::Registrar> {
-        self.users.registrar.as_mut()
-    }
-
-    /// The shard's routing: trunk states and counters.
-    pub fn routing(&mut self) -> &mut Routing {
-        &mut self.env.routing
-    }
-
     /// Runs timers and events until nothing is due.
-    fn settle(&mut self, now: Instant, anchor: &mut dyn Anchor) {
+    pub(super) fn settle(&mut self, now: Instant, anchor: &mut dyn Anchor) {
         self.now = now;
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
         cx.env.txn.handle_tick(now);

@@ -1,11 +1,11 @@
 //! One signalling shard as a sans-IO machine: [`Input`] and time in, [`Output`] out.
 //!
-//! The contract between the core and the edge is in `contract/`. `machine.rs` dispatches each input to
+//! The contract between the core and the edge is `sbc-contract`. `machine.rs` dispatches each input to
 //! the calls, the proxy, the registrar or the probes.
 
 mod configure;
 mod guarded;
-mod internal_peers;
+mod interface;
 mod link;
 mod machine;
 mod outside_ladder;
@@ -23,7 +23,6 @@ mod tests;
 mod users;
 mod waiting_room;
 
-pub use internal_peers::InternalCall;
 pub use machine::Core;
 pub(crate) use probe::Prober;
 pub(crate) use registrant::Registrant;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::b2bua::Transactions;
-use crate::contract::{Input, ResolveQuery, WallClock};
+use crate::contract::{Input, ResolveQuery, ShardCore, WallClock};
 use crate::fixtures;
 use crate::ids::Ids;
 use crate::media::fake::FakeAnchor;

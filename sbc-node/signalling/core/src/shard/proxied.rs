@@ -11,21 +11,13 @@ use super::guarded::{self, Admission};
 use super::received::Received;
 use crate::b2bua::{Cx, Env, Refuse, Sighting, refused};
 use crate::contract::{Destination, Direction, Input, Output};
-use crate::ids::{Ids, ShardHint};
+use crate::ids::Ids;
 use crate::media::Anchor;
 use crate::net::{Flow, Mode};
 use crate::proxy::{self, Onward, Proxy, RefusalReport, ShardView};
 use crate::sip::{self, Limits, Message, Method};
 
 impl Core {
-    /// [`Core::hint`] for a message at any interface.
-    pub fn hint_at(&self, flow: &Flow, message: &[u8]) -> ShardHint {
-        match &self.proxy {
-            Some(proxy) if proxy.serves(flow) => self.env.config.hint_key.of_proxied(message),
-            Some(_) | None => self.hint(message),
-        }
-    }
-
     /// Like [`Core::sample`], for the messages of the proxy and the ids of their ladders.
     pub fn sample_proxied(&mut self, below: u64) {
         self.env.wiretap.proxied_below = below;

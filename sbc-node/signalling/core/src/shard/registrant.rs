@@ -25,10 +25,10 @@ use slab::Slab;
 
 use super::own_requests::OwnCx;
 use crate::b2bua::auth::why_unanswered;
+use crate::b2bua::invite_dialog::{CHALLENGES_MAX, ChallengeAnswer, answer_for};
 use crate::b2bua::routes_in;
 use crate::contract::{Duties, HeldRegistration, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
-use crate::invite_dialog::{CHALLENGES_MAX, ChallengeAnswer, answer_for};
 use crate::net::{Listener, Target};
 use crate::registrar::expiry_of;
 use crate::routing::{Account, RegisterConfig, Registration, RegistrationState, Trunk};

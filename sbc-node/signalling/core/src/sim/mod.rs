@@ -10,6 +10,8 @@
 //! println!("{}", world.ladder());
 //! ```
 
+#[cfg(test)]
+mod tests;
 mod wire;
 mod world;
 

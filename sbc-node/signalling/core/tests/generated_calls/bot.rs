@@ -6,9 +6,9 @@ use std::time::Instant;
 use sbc_bot_types::{BotProtocol, BotSettings, OutgoingCall};
 use sbc_bots::session::{Input, LinkEvent, LinkOrder, Output, Session, Setup};
 use sbc_bots::{ConnectError, Data, NewCall, Path};
-use sbc_core::contract::ComponentOrder;
+use sbc_core::contract::{ComponentOrder, InternalCall, ShardCore};
 use sbc_core::net::INTERNAL;
-use sbc_core::shard::{Core, InternalCall};
+use sbc_core::shard::Core;
 use sbc_core::sip::{self, Limits};
 
 use crate::fault::{Checked, ensure, fail};

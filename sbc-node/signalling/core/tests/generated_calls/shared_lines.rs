@@ -3,10 +3,10 @@
 use std::mem::take;
 use std::time::Instant;
 
-use sbc_core::b2bua::CallState;
 use sbc_core::consult::{Question, Reply};
 use sbc_core::contract::{
-    ComponentOrder, Event, Input, Output, ReplicatedCall, ResolveId, WatchReport,
+    CallState, ComponentOrder, Event, Input, Output, ReplicatedCall, ResolveId, ShardCore,
+    WatchReport,
 };
 use sbc_core::registrar::{User, Users};
 use sbc_core::shard::Core;

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::b2bua::Dial;
 use sbc_core::contract::{
-    AdoptMode, Destination, Direction, Event, Input, Output, Record, ReplicatedCall, Transmit,
-    WallClock,
+    AdoptMode, Destination, Dial, Direction, Event, Input, Output, Record, ReplicatedCall,
+    ShardCore, Transmit, WallClock,
 };
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::routing::Table;
@@ -20,15 +19,12 @@ use crate::fault::{Checked, ensure, fail};
 use crate::ladders::Ladders;
 use crate::message::Message;
 use crate::monitor::Monitor;
-use crate::node;
-use crate::overtaking;
 use crate::peer::Peer;
-use crate::relay;
 use crate::script::{BOT, Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
 use crate::session::Session;
 use crate::shared_lines::{self, Lines};
-use crate::transports;
+use crate::{node, overtaking, relay, transports};
 
 const LATENCY_MS: u64 = 10;
 /// The SBC is done after this silence: it repeats a request within 4 s of a 491 (RFC 3261 §14.1).
@@ -240,7 +236,7 @@ impl World {
             Output::Store { id, wait, record } => {
                 if let Record::Call(call) = record {
                     if call.streams.iter().any(|stream| stream.is_plain) {
-                        let orders = call.relay_orders();
+                        let orders = sbc_b2bua::standby_orders(&call);
                         let is_default = orders.iter().all(|orders| *orders == Default::default());
                         assert!(is_default, "a record of plain streams demands {orders:?}");
                     }

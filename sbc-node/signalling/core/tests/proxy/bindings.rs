@@ -1,6 +1,6 @@
 //! Phones behind NAT whose registrar does not support Path, and their NAT pings.
 
-use sbc_core::contract::Event;
+use sbc_core::contract::{Event, ShardCore};
 use sbc_core::net::{Flow, SendError, Transport};
 use sbc_core::sip::HeaderName;
 

@@ -1,6 +1,6 @@
 //! Requests inside dialogs: Record-Route (RFC 5658), strict routers, transports and next hops.
 
-use sbc_core::contract::{Destination, Input};
+use sbc_core::contract::{Destination, Input, ShardCore};
 use sbc_core::net::{ConnId, DomainId, Flow, SendError, Target, Transport};
 use sbc_core::routing::RouteTarget;
 use sbc_core::sip::HeaderName;

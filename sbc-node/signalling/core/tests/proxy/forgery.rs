@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use sbc_core::contract::{Input, Output};
+use sbc_core::contract::{Input, Output, ShardCore};
 use sbc_core::net::{Flow, SendError, Target, Transport};
 use sbc_core::sip::{self, HeaderName, Limits};
 

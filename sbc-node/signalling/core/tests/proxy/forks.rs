@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_core::contract::{Input, Output, ResolveError};
+use sbc_core::contract::{Input, Output, ResolveError, ShardCore};
 use sbc_core::net::{SendError, Target, Transport};
 use sbc_core::routing::ProbePolicy;
 use sbc_core::sip::HeaderName;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::contract::{Input, Output};
+use sbc_core::contract::{Input, Output, ShardCore};
 use sbc_core::guard::{Overload, OverloadConfig};
 use sbc_core::routing::Number;
 use sbc_core::sip::HeaderName;

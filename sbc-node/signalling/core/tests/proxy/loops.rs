@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use sbc_core::contract::ShardCore;
 use sbc_core::routing::RouteTarget;
 use sbc_core::sip::{HeaderName, Method};
 

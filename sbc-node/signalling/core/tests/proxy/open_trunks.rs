@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sbc_core::contract::ShardCore;
 use sbc_core::guard::{Access, AccessList, AccessRule, CountryRule, Guard, GuardConfig, Scanners};
 use sbc_core::net::Flow;
 

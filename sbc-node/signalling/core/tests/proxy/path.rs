@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_core::contract::Output;
+use sbc_core::contract::{Output, ShardCore};
 use sbc_core::net::{Flow, SendError, Transport};
 use sbc_core::sip::HeaderName;
 

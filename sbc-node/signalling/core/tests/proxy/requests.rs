@@ -1,6 +1,6 @@
 //! The checks of a request and its copy: RFC 3261 §16.3 to §16.6.
 
-use sbc_core::contract::{Command, Direction, Event, Input, TraceSide};
+use sbc_core::contract::{Command, Direction, Event, Input, ShardCore, TraceSide};
 use sbc_core::net::{Mode, SendError, Target, Transport};
 use sbc_core::routing::{Routing, Translation, UnknownSource};
 use sbc_core::sip::HeaderName;

@@ -1,5 +1,6 @@
 //! Stateless routes: RFC 3261 §16.11.
 
+use sbc_core::contract::ShardCore;
 use sbc_core::net::{Target, Transport};
 use sbc_core::routing::Strategy;
 

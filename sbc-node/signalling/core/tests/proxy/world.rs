@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::contract::{Config, Destination, Event, Input, Output, ResolveError, WallClock};
+use sbc_core::contract::{
+    Config, Destination, Event, Input, Output, ResolveError, ShardCore, WallClock,
+};
 use sbc_core::fixtures;
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{

@@ -1,7 +1,7 @@
 //! The keys and hashes by which the cluster's tables find a call.
 
 use sbc_cluster::DialogKey;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 /// The key of a call in the dialogs table.
 pub fn dialog_key(call: CallId) -> DialogKey {

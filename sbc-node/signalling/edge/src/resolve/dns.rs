@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use sbc_core::contract::ResolveError;
-use sbc_core::net::Transport;
+use sbc_contract::ResolveError;
+use sbc_contract::net::Transport;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::front::default_transport;

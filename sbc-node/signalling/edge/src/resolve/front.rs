@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use sbc_core::affinity::Affinity;
-use sbc_core::contract::{ResolveError, ResolveId, ResolveQuery};
-use sbc_core::net::{DomainId, Target, Transport};
+use sbc_contract::affinity::Affinity;
+use sbc_contract::net::{DomainId, Target, Transport};
+use sbc_contract::{ResolveError, ResolveId, ResolveQuery};
 
 use super::plan::Plan;
 use super::{DnsAnswer, Key, Usable};
@@ -232,7 +232,7 @@ pub(super) fn default_transport(sips: bool, usable: Usable) -> Transport {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::net::InterfaceId;
+    use sbc_contract::net::InterfaceId;
 
     use super::super::plan::Candidate;
     use super::*;

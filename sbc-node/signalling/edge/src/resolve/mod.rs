@@ -18,8 +18,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use plan::Plan;
 use sbc_base::supervisor::supervised;
-use sbc_core::contract::ResolveError;
-use sbc_core::net::{Interface, Transport};
+use sbc_contract::ResolveError;
+use sbc_contract::net::{Interface, Transport};
 use tokio::sync::mpsc;
 use unresolved::Unresolved;
 

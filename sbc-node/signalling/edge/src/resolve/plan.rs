@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use rand::{Rng, RngExt};
-use sbc_core::affinity::Affinity;
-use sbc_core::net::{Target, Transport};
+use sbc_contract::affinity::Affinity;
+use sbc_contract::net::{Target, Transport};
 
 /// Targets handed to the core for one query: more would only prolong a failing call.
 pub const TARGETS_MAX: usize = 16;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sbc_core::contract::ResolveError;
+use sbc_contract::ResolveError;
 
 use super::DnsAnswer;
 

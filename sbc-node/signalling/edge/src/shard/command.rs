@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sbc_core::contract::Input;
-use sbc_core::media::Anchor;
-use sbc_core::net::Interface;
+use sbc_contract::Input;
+use sbc_contract::media::Anchor;
+use sbc_contract::net::Interface;
 
 use super::listen::Opened;
 use crate::resolve::DnsAnswer;

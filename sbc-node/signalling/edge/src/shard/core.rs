@@ -3,20 +3,19 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use sbc_core::contract::{Input, Output, WallClock};
-use sbc_core::media::Anchor;
-use sbc_core::net::Flow;
-use sbc_core::shard::Core;
-use sbc_core::sip::{self, HeaderName, Limits, Method};
+use sbc_contract::media::Anchor;
+use sbc_contract::net::Flow;
+use sbc_contract::sip::{self, HeaderName, Limits, Method};
+use sbc_contract::{DynCore, Input, Output, WallClock};
 
 use super::Machine;
 
 /// The Retry-After of a refused request, in seconds (RFC 3261 §20.33).
 const RETRY_AFTER: u32 = 5;
 
-impl Machine for Core {
+impl Machine for DynCore {
     fn handle(&mut self, now: Instant, input: Input, anchor: &mut dyn Anchor) {
-        Core::handle(self, now, input, anchor);
+        self.as_mut().handle(now, input, anchor);
     }
 
     fn handle_messages(
@@ -25,19 +24,19 @@ impl Machine for Core {
         messages: &mut Vec<(Flow, Bytes)>,
         anchor: &mut dyn Anchor,
     ) {
-        Core::handle_messages(self, now, messages.drain(..), anchor);
+        self.as_mut().handle_batch(now, messages, anchor);
     }
 
     fn poll(&mut self) -> Option<Output> {
-        Core::poll(self)
+        self.as_mut().poll()
     }
 
     fn deadline(&self) -> Option<Instant> {
-        Core::deadline(self)
+        self.as_ref().deadline()
     }
 
     fn follow_clock(&mut self, reading: WallClock) {
-        Core::follow_clock(self, reading);
+        self.as_mut().follow_clock(reading);
     }
 
     fn owner(&self, flow: &Flow, data: &[u8], shards: usize) -> Option<usize> {
@@ -46,11 +45,11 @@ impl Machine for Core {
     }
 
     fn accepts_data(&self, now: Instant, flow: &Flow) -> bool {
-        Core::accepts_data(self, now, flow)
+        self.as_ref().accepts_data(now, flow)
     }
 
     fn accepts_connection(&self, now: Instant, flow: &Flow) -> bool {
-        Core::accepts_connection(self, now, flow)
+        self.as_ref().accepts_connection(now, flow)
     }
 
     fn overloaded(data: &[u8]) -> Option<Bytes> {
@@ -73,12 +72,12 @@ mod tests {
         let request = "INVITE sip:x SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK1\r\n\
              From: <sip:a@x>;tag=1\r\nTo: <sip:b@x>\r\nCall-ID: 1\r\nCSeq: 1 INVITE\r\n\
              Content-Length: 0\r\n\r\n";
-        let answer = <Core as Machine>::overloaded(request.as_bytes()).unwrap();
+        let answer = <DynCore as Machine>::overloaded(request.as_bytes()).unwrap();
         let text = std::str::from_utf8(&answer).unwrap();
         assert!(text.starts_with("SIP/2.0 503 Service Unavailable\r\n"), "{text}");
         assert!(text.contains("Retry-After: 5\r\n"), "{text}");
         let ack = request.replace("INVITE", "ACK");
-        assert_eq!(<Core as Machine>::overloaded(ack.as_bytes()), None);
-        assert_eq!(<Core as Machine>::overloaded(b"SIP/2.0 200 OK\r\n\r\n"), None);
+        assert_eq!(<DynCore as Machine>::overloaded(ack.as_bytes()), None);
+        assert_eq!(<DynCore as Machine>::overloaded(b"SIP/2.0 200 OK\r\n\r\n"), None);
     }
 }

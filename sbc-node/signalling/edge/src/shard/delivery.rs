@@ -7,12 +7,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, Input};
-use sbc_core::ids::ShardHint;
-use sbc_core::media::Anchor;
-use sbc_core::net::Flow;
-use sbc_core::shard::Core;
+use sbc_contract::call_id::CallId;
+use sbc_contract::ids::ShardHint;
+use sbc_contract::media::Anchor;
+use sbc_contract::net::Flow;
+use sbc_contract::{Census, Command as CoreCommand, DynCore, HandOverRound, Input};
 use tokio::sync::oneshot;
 
 use super::command::Command;
@@ -38,7 +37,7 @@ pub enum EndElsewhere {
 /// without the result of its commit a 2xx would never be sent. The number of proposals that may be
 /// pending in the cluster bounds the backlog.
 pub struct Delivery {
-    shards: Vec<Handle<Core>>,
+    shards: Vec<Handle<DynCore>>,
     /// Calls that have ended here but are still in the tables; they are not adopted.
     ended_calls: OnceLock<CallSet>,
     /// Those of them that another process has ended. They may be adopted for an owed BYE.
@@ -47,7 +46,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(shards: Vec<Handle<Core>>) -> Delivery {
+    pub fn new(shards: Vec<Handle<DynCore>>) -> Delivery {
         Delivery {
             shards,
             ended_calls: OnceLock::new(),
@@ -123,7 +122,7 @@ impl Delivery {
     pub async fn users(&self, shard: usize, from: usize) -> Option<(Option<usize>, Vec<Box<str>>)> {
         let handle = self.shards.get(shard)?;
         let (sender, receiver) = oneshot::channel();
-        let job = Command::Job(Box::new(move |core: &mut Core, now, _: &mut dyn Anchor| {
+        let job = Command::Job(Box::new(move |core: &mut DynCore, now, _: &mut dyn Anchor| {
             let page = core.registrar().map(|registrar| registrar.page(now, from, PAGE));
             let (next, users) = page.unwrap_or_default();
             // The caller may have gone away.
@@ -133,12 +132,12 @@ impl Delivery {
         receiver.await.ok()
     }
 
-    /// Starts a round of [`Core::hand_over`] on every shard. Each sends its result to a clone of `done`.
+    /// Starts a round of [`ShardCore::hand_over`] on every shard. Each sends its result to a clone of `done`.
     pub fn hand_over(&self, groups: &[u32], round: HandOverRound, done: &Sender<usize>) {
         for handle in &self.shards {
             let groups = groups.to_vec();
             let answer = done.clone();
-            let job = Box::new(move |core: &mut Core, now, anchor: &mut dyn Anchor| {
+            let job = Box::new(move |core: &mut DynCore, now, anchor: &mut dyn Anchor| {
                 // The move may have gone on without this answer.
                 let _ = answer.send(core.hand_over(now, anchor, &groups, round));
             });
@@ -149,7 +148,7 @@ impl Delivery {
         }
     }
 
-    /// Has every shard send its [`Core::census`] to a clone of `done`. A shard with a full queue sends
+    /// Has every shard send its [`ShardCore::census`] to a clone of `done`. A shard with a full queue sends
     /// none, and no shard does while earlier inputs wait: the census must include their effects.
     pub fn census(&self, done: &Sender<Census>) {
         if self.waiting() > 0 {
@@ -157,7 +156,7 @@ impl Delivery {
         }
         for handle in &self.shards {
             let answer = done.clone();
-            let job = Box::new(move |core: &mut Core, _, _: &mut dyn Anchor| {
+            let job = Box::new(move |core: &mut DynCore, _, _: &mut dyn Anchor| {
                 // The receiver is gone if the node stops.
                 let _ = answer.send(core.census());
             });
@@ -236,10 +235,10 @@ mod tests {
 
     #[test]
     fn inputs_for_a_full_queue_arrive_later_and_in_order() {
-        let (handle, mailbox) = mailbox_with::<Core>(2, 2).expect("mailbox");
+        let (handle, mailbox) = mailbox_with::<DynCore>(2, 2).expect("mailbox");
         let delivery = Delivery::new(vec![handle]);
         for id in 0..5 {
-            let id = sbc_core::contract::StoreId(id);
+            let id = sbc_contract::StoreId(id);
             delivery.deliver(0, Input::Stored { id, replicated: true });
         }
         let mut seen = Vec::new();
@@ -254,7 +253,7 @@ mod tests {
 
     #[test]
     fn an_unknown_shard_does_not_block_the_others() {
-        let (handle, mailbox) = mailbox_with::<Core>(2, 2).expect("mailbox");
+        let (handle, mailbox) = mailbox_with::<DynCore>(2, 2).expect("mailbox");
         let delivery = Delivery::new(vec![handle]);
         delivery.deliver(7, Input::Tick);
         delivery.deliver(0, Input::Tick);
@@ -263,7 +262,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_shard_that_has_ended_names_no_users() {
-        let (handle, mailbox) = mailbox_with::<Core>(2, 2).expect("mailbox");
+        let (handle, mailbox) = mailbox_with::<DynCore>(2, 2).expect("mailbox");
         drop(mailbox);
         assert_eq!(Delivery::new(vec![handle]).users(0, 0).await, None);
     }

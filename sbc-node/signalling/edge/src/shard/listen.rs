@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use media_sockets::{Interest, Poller};
-use sbc_core::net::{Interface, InterfaceId, Listener, Transport};
+use sbc_contract::net::{Interface, InterfaceId, Listener, Transport};
 use socket2::Socket;
 
 use super::Machine;

@@ -18,9 +18,9 @@ pub mod shards;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::contract::{Input, Output, WallClock};
-use sbc_core::media::Anchor;
-use sbc_core::net::Flow;
+use sbc_contract::media::Anchor;
+use sbc_contract::net::Flow;
+use sbc_contract::{Input, Output, WallClock};
 
 /// The state machine of a shard: the SIP core, or a small stand-in in tests of the transports.
 pub trait Machine: 'static {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use sbc_core::contract::{Input, ResolveError, ResolveId, ResolveQuery};
+use sbc_contract::{Input, ResolveError, ResolveId, ResolveQuery};
 
 use super::Machine;
 use super::run::Shard;

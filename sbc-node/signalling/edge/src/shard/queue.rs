@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use media_sockets::Waker;
-use sbc_core::contract::SendToken;
-use sbc_core::net::{ConnId, Flow};
+use sbc_contract::SendToken;
+use sbc_contract::net::{ConnId, Flow};
 
 use super::command::Command;
 use crate::transport::tcp::AddressLoss;

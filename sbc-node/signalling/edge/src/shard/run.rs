@@ -16,16 +16,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use media_sockets::{Events, Messages, Poller, Ready};
-use sbc_core::consult::Question;
-use sbc_core::contract::{
+use sbc_contract::consult::Question;
+use sbc_contract::media::Anchor;
+use sbc_contract::net::{Flow, Interface, Transmit};
+use sbc_contract::presence::PresenceReply;
+use sbc_contract::registrar::{AskUser, DirectoryReply};
+use sbc_contract::routing::CapacityRequest;
+use sbc_contract::{
     Destination, DialogName, Event, Input, MessageOwner, Output, PickupMessage, Record, Replaced,
     ResolveId, ShardAddress, StoreId, WallClock,
 };
-use sbc_core::media::Anchor;
-use sbc_core::net::{Flow, Interface, Transmit};
-use sbc_core::presence::PresenceReply;
-use sbc_core::registrar::{AskUser, DirectoryReply};
-use sbc_core::routing::CapacityRequest;
 
 use super::command::Command;
 use super::listen::{StreamListener, watch_udp};

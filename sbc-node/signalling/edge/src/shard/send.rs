@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use bytes::Bytes;
-use sbc_core::contract::{Destination, Input, SendError, SendToken};
-use sbc_core::net::{ConnId, Flow, INTERNAL, InterfaceId, Target, Transport};
+use sbc_contract::net::{ConnId, Flow, INTERNAL, InterfaceId, Target, Transport};
+use sbc_contract::{Destination, Input, SendError, SendToken};
 
 use super::Machine;
 use super::command::Command;

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::{ComponentOrder, Input};
-use sbc_core::media::Anchor;
-use sbc_core::shard::Core;
+use sbc_contract::media::Anchor;
+use sbc_contract::{ComponentOrder, DynCore, Input};
 use tokio::sync::oneshot;
 
 use super::command::Command;
@@ -19,7 +18,7 @@ const OFFER_TIME: Duration = Duration::from_secs(5);
 
 /// The queues and counters of all shards.
 pub struct Shards {
-    pub handles: Vec<Handle<Core>>,
+    pub handles: Vec<Handle<DynCore>>,
     pub stats: Vec<Arc<ShardStats>>,
 }
 
@@ -34,7 +33,7 @@ impl Shards {
     /// time.
     pub async fn ask_any<T: Send + 'static>(
         &self,
-        f: impl FnOnce(&mut Core, Instant, &mut dyn Anchor) -> T + Send + 'static,
+        f: impl FnOnce(&mut DynCore, Instant, &mut dyn Anchor) -> T + Send + 'static,
     ) -> Option<T> {
         let at = rand::random::<u32>() as usize % self.handles.len().max(1);
         let handle = self.handles.get(at)?;
@@ -47,7 +46,7 @@ impl Shards {
     /// and left out of the result.
     pub async fn ask<T: Send + 'static>(
         &self,
-        f: impl Fn(&mut Core, Instant, &mut dyn Anchor) -> T + Clone + Send + 'static,
+        f: impl Fn(&mut DynCore, Instant, &mut dyn Anchor) -> T + Clone + Send + 'static,
     ) -> Vec<(usize, T)> {
         let mut pending = Vec::new();
         for (index, handle) in self.handles.iter().enumerate() {
@@ -69,7 +68,7 @@ impl Shards {
     pub async fn ask_within<T: Send + 'static>(
         &self,
         time: Duration,
-        f: impl Fn(&mut Core, Instant, &mut dyn Anchor) -> T + Clone + Send + 'static,
+        f: impl Fn(&mut DynCore, Instant, &mut dyn Anchor) -> T + Clone + Send + 'static,
     ) -> Vec<(usize, T)> {
         let until = tokio::time::Instant::now() + time;
         let mut pending = Vec::new();
@@ -116,7 +115,7 @@ impl Shards {
     }
 
     /// Gives one shard a command. A shard whose queue stays full is logged, and the command dropped.
-    pub async fn offer(&self, handle: &Handle<Core>, mut command: Command<Core>) {
+    pub async fn offer(&self, handle: &Handle<DynCore>, mut command: Command<DynCore>) {
         let until = Instant::now() + OFFER_TIME;
         while let Err(back) = handle.command(command) {
             if Instant::now() > until {
@@ -141,7 +140,7 @@ impl Shards {
 
     /// Waits until no registration with a trunk is being removed; false when `until` comes first.
     pub async fn registrations_gone(&self, until: Instant) -> bool {
-        self.gone(until, Duration::from_millis(20), Core::registrations_leaving).await
+        self.gone(until, Duration::from_millis(20), |core| core.registrations_leaving()).await
     }
 
     /// Counts every so often, until no shard has anything left; false when `until` comes first.
@@ -149,7 +148,7 @@ impl Shards {
         &self,
         until: Instant,
         every: Duration,
-        count: fn(&Core) -> N,
+        count: fn(&DynCore) -> N,
     ) -> bool {
         loop {
             let answers = self.ask(move |core, _, _| count(core)).await;
@@ -166,10 +165,10 @@ impl Shards {
 
 /// The command that runs `f` on a shard, and the receiver of its result.
 fn query<T: Send + 'static>(
-    f: impl FnOnce(&mut Core, Instant, &mut dyn Anchor) -> T + Send + 'static,
-) -> (Command<Core>, oneshot::Receiver<T>) {
+    f: impl FnOnce(&mut DynCore, Instant, &mut dyn Anchor) -> T + Send + 'static,
+) -> (Command<DynCore>, oneshot::Receiver<T>) {
     let (sender, receiver) = oneshot::channel();
-    let job = Box::new(move |core: &mut Core, now: Instant, anchor: &mut dyn Anchor| {
+    let job = Box::new(move |core: &mut DynCore, now: Instant, anchor: &mut dyn Anchor| {
         // The caller may have gone away.
         let _ = sender.send(f(core, now, anchor));
     });

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sbc_core::contract::{AudioEvent, AudioEventKind};
-use sbc_core::media::{AudioCodec, Mos, Side};
+use sbc_contract::media::{AudioCodec, Mos, Side};
+use sbc_contract::{AudioEvent, AudioEventKind};
 
 use super::events::EventHub;
 

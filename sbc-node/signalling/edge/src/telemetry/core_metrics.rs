@@ -1,20 +1,19 @@
 //! Metrics of the shards' cores: calls, transactions, users and the registration cache.
 
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::b2bua::CacheStats;
-use sbc_core::shard::Core;
+use sbc_contract::{CacheStats, DynCore};
 
 /// The counters of one shard's core.
 pub struct CoreStats {
-    calls: sbc_core::b2bua::Stats,
-    transactions: sbc_core::transaction::Stats,
-    users: sbc_core::registrar::Stats,
+    calls: sbc_contract::Stats,
+    transactions: sbc_contract::transaction::Stats,
+    users: sbc_contract::registrar::Stats,
     upstream: CacheStats,
-    presence: sbc_core::presence::Stats,
+    presence: sbc_contract::presence::Stats,
 }
 
 impl CoreStats {
-    pub fn of(core: &mut Core) -> CoreStats {
+    pub fn of(core: &mut DynCore) -> CoreStats {
         CoreStats {
             calls: core.stats(),
             transactions: core.transaction_stats(),
@@ -36,7 +35,7 @@ impl CoreStats {
 
     fn calls(&self, shard: usize, out: &mut Vec<Sample>) {
         let calls = &self.calls;
-        for (defect, count) in sbc_core::sip::Defect::ALL.iter().zip(calls.malformed) {
+        for (defect, count) in sbc_contract::sip::Defect::ALL.iter().zip(calls.malformed) {
             samples! { out;
                 /// Malformed messages, rejected or dropped, by defect: `start-line`, `version`,
                 /// `framing` (head lines, control characters, no end), `too-large`,
@@ -45,7 +44,7 @@ impl CoreStats {
                 counter "sbc_malformed_messages" {shard, kind: defect.as_str()} = count;
             }
         }
-        for (fault, count) in sbc_core::fleet::SealFault::ALL.iter().zip(calls.seal_faults) {
+        for (fault, count) in sbc_contract::fleet::SealFault::ALL.iter().zip(calls.seal_faults) {
             samples! { out;
                 /// Datagrams between edge proxy and site cluster that failed authentication:
                 /// `missing`, `key`, `time`, `replayed`, `claim`.

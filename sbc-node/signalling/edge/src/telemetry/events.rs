@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, Source, samples};
-use sbc_core::contract::{Billing, Cdr, EndedBy, Proxied, Record, RefusedRequest, ReplicatedCall};
-use sbc_core::registrar::{Change, Changed};
+use sbc_contract::registrar::{Change, Changed};
+use sbc_contract::{Billing, Cdr, EndedBy, Proxied, Record, RefusedRequest, ReplicatedCall};
 use sbc_files::time::unix_ms;
 use tokio::sync::broadcast;
 
@@ -392,8 +392,8 @@ fn answered(
 ) -> Vec<(&'static str, String)> {
     let mut details = vec![
         // The record of a call has its URIs as the caller sent them.
-        ("from", sbc_core::redact::uri(from).into_owned()),
-        ("dialled", sbc_core::redact::uri(dialled).into_owned()),
+        ("from", sbc_contract::redact::uri(from).into_owned()),
+        ("dialled", sbc_contract::redact::uri(dialled).into_owned()),
         ("trunk-a", a.to_owned()),
         ("trunk-b", b.to_owned()),
         ("call-id", call_id.to_owned()),

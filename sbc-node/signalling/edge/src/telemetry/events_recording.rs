@@ -1,8 +1,8 @@
 //! Events about the recordings of calls. Their subject is the call.
 
 use data_encoding::HEXLOWER;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{
+use sbc_contract::call_id::CallId;
+use sbc_contract::{
     RecordedFile, RecordingAction, RecordingEvent, RecordingFailure, RecordingTarget,
 };
 

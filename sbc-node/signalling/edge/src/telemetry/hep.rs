@@ -16,10 +16,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use sbc_base::supervisor::supervised;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Direction, Trace, TraceSide};
-use sbc_core::net::Transport;
-use sbc_core::sip::Message;
+use sbc_contract::call_id::CallId;
+use sbc_contract::net::Transport;
+use sbc_contract::sip::Message;
+use sbc_contract::{Direction, Trace, TraceSide};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 

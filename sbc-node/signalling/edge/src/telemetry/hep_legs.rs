@@ -4,8 +4,8 @@
 use std::time::SystemTime;
 
 use hashbrown::HashMap;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::TraceSide;
+use sbc_contract::TraceSide;
+use sbc_contract::call_id::CallId;
 
 use super::trace::Note;
 

@@ -41,7 +41,7 @@ impl LogControl {
         self.current.lock().clone()
     }
 
-    /// Changes the filter: `debug`, or `info,sbc_core::b2bua=trace`.
+    /// Changes the filter: `debug`, or `info,sbc_b2bua=trace`.
     ///
     /// # Errors
     /// If the text is not a filter; the old one stays.
@@ -83,10 +83,17 @@ const OURS: [&str; 3] = ["sbc_", "media_anchor", "sbcctl"];
 
 /// Modules of earlier releases that are now in other crates, with their present names.
 const MOVED: &[(&str, &str)] = &[
+    ("sbc_core::b2bua", "sbc_b2bua"),
+    ("sbc_core::contract", "sbc_contract"),
     ("sbc_core::guard", "sbc_routing::guard"),
+    ("sbc_core::invite_dialog", "sbc_b2bua::invite_dialog"),
+    ("sbc_core::presence", "sbc_presence"),
+    ("sbc_core::proxy", "sbc_proxy"),
     ("sbc_core::registrar", "sbc_routing::registrar"),
     ("sbc_core::routing", "sbc_routing::routing"),
     ("sbc_core::servers", "sbc_routing::servers"),
+    ("sbc_core::shares", "sbc_contract::shares"),
+    ("sbc_core::transaction", "sbc_transaction"),
     ("sbc_edge::telemetry::cdr", "sbc_cdrs::writer"),
     ("sbc_edge::telemetry::unfinished", "sbc_cdrs::unfinished"),
     ("sbc_node::admin", "sbc_admin"),
@@ -189,6 +196,7 @@ mod tests {
         };
         assert!(has("info,sbc_node::store::takeover=debug", "sbc_store::takeover=debug"));
         assert!(has("warn,sbc_core=trace", "sbc_routing::guard=trace"));
+        assert!(has("info,sbc_core::b2bua=debug", "sbc_b2bua=debug"));
         assert!(has("sbc_edge::telemetry=debug", "sbc_cdrs::writer=debug"));
         assert!(!has("info,sbc_node=off", "sbc_cdrs=off"), "the writer was never below it");
         assert!(has("sbc_node::store=warn,sbc_node=debug", "sbc_store=warn"));
@@ -204,7 +212,7 @@ mod tests {
             ("warning", "warn"),
             ("ERR", "error"),
             ("notice", "info"),
-            ("info, sbc_core::b2bua=Warning", "sbc_core::b2bua=warn,info"),
+            ("info, sbc_b2bua::setup=Warning", "sbc_b2bua::setup=warn,info"),
         ] {
             assert_eq!(read(level).as_deref(), Ok(want));
         }

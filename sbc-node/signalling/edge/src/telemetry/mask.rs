@@ -1,8 +1,8 @@
 //! Hides DTMF in a traced message. The length stays, so that `Content-Length` remains right. The
-//! core has removed the secrets before (`sbc_core::redact`).
+//! core has removed the secrets before (`sbc_contract::redact`).
 
 use bytes::Bytes;
-use sbc_core::sip::{self, HeaderName, Limits};
+use sbc_contract::sip::{self, HeaderName, Limits};
 
 /// Parts of the content types that carry DTMF: `application/dtmf-relay`, `application/dtmf`,
 /// `application/kpml-response+xml` (RFC 4730), `audio/telephone-event` and their relatives.

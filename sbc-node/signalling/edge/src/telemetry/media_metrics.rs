@@ -5,7 +5,7 @@ use std::sync::Arc;
 use media_anchor::kernel::{Reason, Report};
 use media_anchor::{MediaAnchor, ServiceTotals};
 use sbc_base::metrics::{Sample, Source, samples};
-use sbc_core::media::RecordingFault;
+use sbc_contract::media::RecordingFault;
 use sbc_record::peers::without_addresses;
 
 /// Adds the metrics of the relay in userspace. `interface` gives the name of an interface's id.

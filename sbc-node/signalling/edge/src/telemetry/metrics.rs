@@ -17,7 +17,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use sbc_base::metrics::{Kind, Sample, Source, samples};
-use sbc_core::contract::{Cdr, EndedBy, LegAudio, MISSING_AUDIO_MOS, Proxied};
+use sbc_contract::{Cdr, EndedBy, LegAudio, MISSING_AUDIO_MOS, Proxied};
 
 use super::trunk_metrics::TrunkMetrics;
 

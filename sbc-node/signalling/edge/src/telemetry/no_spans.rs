@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, Trace};
-use sbc_core::sip::Message;
+use sbc_contract::call_id::CallId;
+use sbc_contract::sip::Message;
+use sbc_contract::{Cdr, Trace};
 
 use super::tap::{TapStats, TraceConfig};
 use super::trace::Note;

@@ -1,7 +1,7 @@
 //! Metrics of one shard's proxy. The outcomes of its INVITEs are in `metrics.rs`.
 
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::contract::ProxyStats;
+use sbc_contract::ProxyStats;
 
 pub(super) fn of_shard(stats: &ProxyStats, shard: usize, out: &mut Vec<Sample>) {
     samples! { out;

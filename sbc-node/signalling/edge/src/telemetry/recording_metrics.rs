@@ -1,7 +1,7 @@
 //! Metrics of the recordings of one shard's calls. Those of the relay's files are in `media_metrics.rs`.
 
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::contract::{RecordingFailure, RecordingStats};
+use sbc_contract::{RecordingFailure, RecordingStats};
 
 pub(super) fn of_shard(stats: &RecordingStats, shard: usize, out: &mut Vec<Sample>) {
     for (failure, count) in RecordingFailure::ALL.iter().zip(stats.failures) {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use sbc_core::contract::RefusedRequest;
-use sbc_core::guard::LatestRefusal;
+use sbc_contract::RefusedRequest;
+use sbc_contract::guard::LatestRefusal;
 use sbc_files::names::Filter;
 
 /// Number of refusals that are kept.
@@ -72,8 +72,8 @@ impl Refusals {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::guard::RefusalCount;
-    use sbc_core::net::Transport;
+    use sbc_contract::guard::RefusalCount;
+    use sbc_contract::net::Transport;
 
     use super::*;
 

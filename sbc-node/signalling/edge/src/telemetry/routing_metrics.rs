@@ -1,8 +1,8 @@
 //! Metrics of trunks, of registrations with them, and of limits on calls.
 
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::routing::{RegistrationState, Table, Trunk};
-use sbc_core::rules::Rules;
+use sbc_contract::routing::{RegistrationState, Table, Trunk};
+use sbc_contract::rules::Rules;
 
 /// Adds the number of messages that each rule of the configuration has changed.
 pub fn rules(rules: &Rules, out: &mut Vec<Sample>) {

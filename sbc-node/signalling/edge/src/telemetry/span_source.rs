@@ -16,7 +16,7 @@ use opentelemetry::{Context, Value};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{IdGenerator, Sampler, SdkTracerProvider, SpanData, SpanProcessor};
 use parking_lot::Mutex;
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 use tracing::level_filters::LevelFilter;
 use tracing::{Dispatch, Span, dispatcher};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;

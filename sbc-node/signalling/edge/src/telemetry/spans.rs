@@ -32,9 +32,9 @@ use opentelemetry_otlp::{WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use sbc_base::supervisor::supervised;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, Direction, EndedBy, Trace, TraceSide};
-use sbc_core::sip::{Message, Method};
+use sbc_contract::call_id::CallId;
+use sbc_contract::sip::{Message, Method};
+use sbc_contract::{Cdr, Direction, EndedBy, Trace, TraceSide};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 

@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::supervised;
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, RefusedRequest, Trace};
-use sbc_core::media::Side;
-use sbc_core::registrar::Changed;
-use sbc_core::sip::{self, Limits};
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::Side;
+use sbc_contract::registrar::Changed;
+use sbc_contract::sip::{self, Limits};
+use sbc_contract::{Cdr, RefusedRequest, Trace};
 use sbc_files::tables::Text;
 use sbc_files::time::unix_ms;
 use tokio::sync::mpsc;
@@ -351,8 +351,8 @@ mod tests {
     use opentelemetry_proto::tonic::collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
     };
-    use sbc_core::contract::{Direction, TraceSide};
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
+    use sbc_contract::{Direction, TraceSide};
     use tokio::sync::Semaphore;
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::{Request, Response, Status};
@@ -417,7 +417,7 @@ mod tests {
         tap.message(&message(1));
         homer.recv(&mut [0; 1_500]).unwrap();
         // A call that ended long ago, so that its spans leave at once.
-        let ended = Tapped::Ended(UNIX_EPOCH, sbc_core::fixtures::cdr(1));
+        let ended = Tapped::Ended(UNIX_EPOCH, sbc_contract::fixtures::cdr(1));
         tap.sender.blocking_send(ended).unwrap();
         requests.recv().unwrap();
         tap.message(&message(2));

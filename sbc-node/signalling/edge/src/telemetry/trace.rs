@@ -8,9 +8,9 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, Source, samples};
-use sbc_core::call_id::CallId;
-use sbc_core::contract::Trace;
-use sbc_core::media::Side;
+use sbc_contract::Trace;
+use sbc_contract::call_id::CallId;
+use sbc_contract::media::Side;
 use tokio::sync::broadcast;
 
 /// Maximum number of messages that wait for the slowest watcher.

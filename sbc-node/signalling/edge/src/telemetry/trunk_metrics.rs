@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use sbc_base::metrics::number;
-use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt};
+use sbc_contract::{AttemptCause, Cdr, CdrAttempt};
 
 const DELAY_SECONDS: [f64; 9] = [0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 8.0, 15.0];
 
@@ -100,10 +100,10 @@ fn is_effective(attempt: &CdrAttempt) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::contract::CdrLeg;
+    use sbc_contract::CdrLeg;
 
     use super::*;
-    use sbc_core::fixtures::cdr;
+    use sbc_contract::fixtures::cdr;
 
     #[test]
     fn a_call_counts_at_each_trunk_that_it_tried() {

@@ -16,9 +16,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use rustls::Connection as Tls;
 use rustls::pki_types::CertificateDer;
-use sbc_core::contract::{SendError, SendToken};
-use sbc_core::net::{ConnId, Flow, Transport};
-use sbc_core::sip::{self, Frame, Framer, Limits, Message, StreamError};
+use sbc_contract::net::{ConnId, Flow, Transport};
+use sbc_contract::sip::{self, Frame, Framer, Limits, Message, StreamError};
+use sbc_contract::{SendError, SendToken};
 use socket2::Socket;
 
 use super::connection_policy::ConnectionPolicy;

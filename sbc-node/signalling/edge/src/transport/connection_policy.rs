@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 use sbc_base::cidr::Cidr;
-use sbc_core::net::InterfaceId;
+use sbc_contract::net::InterfaceId;
 
 use super::tls::Profile;
 use super::ws::Rules;

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
-use sbc_core::contract::SendToken;
+use sbc_contract::SendToken;
 
 /// The most transactions of one shard that outlast a lapse. Further ones fail.
 const TOKENS_MAX: usize = 262_144;

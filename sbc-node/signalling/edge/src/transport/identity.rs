@@ -84,8 +84,8 @@ pub(super) fn covers(wildcard: &str, name: &str) -> bool {
 
 /// The domain of `sip:example.com`; `None` if the URI has a user or another scheme.
 fn sip_domain(uri: &str) -> Option<Box<str>> {
-    let uri = sbc_core::sip::UriRef::parse(uri).ok()?;
-    let whole = uri.is_sip() && uri.scheme() == sbc_core::sip::Scheme::Sip;
+    let uri = sbc_contract::sip::UriRef::parse(uri).ok()?;
+    let whole = uri.is_sip() && uri.scheme() == sbc_contract::sip::Scheme::Sip;
     (whole && uri.user().is_none_or(str::is_empty)).then(|| uri.host().to_ascii_lowercase().into())
 }
 

@@ -33,9 +33,9 @@ pub mod ws;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::contract::SendError;
-use sbc_core::guard::RefusalLog;
-use sbc_core::sip::Limits;
+use sbc_contract::SendError;
+use sbc_contract::guard::RefusalLog;
+use sbc_contract::sip::Limits;
 
 /// Limits and options of the sockets of one shard.
 #[derive(Clone, Debug)]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, samples};
-use sbc_core::net::{Flow, InterfaceId};
-use sbc_core::routing::{Peer, Table};
+use sbc_contract::net::{Flow, InterfaceId};
+use sbc_contract::routing::{Peer, Table};
 
 use super::identity::Identities;
 
@@ -79,7 +79,7 @@ impl PeerCertificates {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::net::Transport;
+    use sbc_contract::net::Transport;
 
     use super::*;
 

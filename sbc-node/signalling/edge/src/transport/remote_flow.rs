@@ -2,7 +2,7 @@
 //! other, and the message goes to the node that has it.
 
 use sbc_cluster::NodeId;
-use sbc_core::net::ConnId;
+use sbc_contract::net::ConnId;
 
 const NODE_BITS: u32 = 12;
 const NODE_AT: u32 = 48;

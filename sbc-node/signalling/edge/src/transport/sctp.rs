@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd as _;
 
-use sbc_core::net::InterfaceId;
+use sbc_contract::net::InterfaceId;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::Settings;

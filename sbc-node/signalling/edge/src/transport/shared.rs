@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
-use sbc_core::net::{ConnId, Flow, InterfaceId, Target, Transport};
+use sbc_contract::net::{ConnId, Flow, InterfaceId, Target, Transport};
 
 use super::identity::Identities;
 

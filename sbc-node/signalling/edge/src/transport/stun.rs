@@ -1,9 +1,9 @@
-//! Limits the rate of STUN answers on the SIP ports. The answers are made by `sbc_core::stun`;
+//! Limits the rate of STUN answers on the SIP ports. The answers are made by `sbc_contract::stun`;
 //! `stun_server.rs` is the server on separate ports.
 
 use std::time::Instant;
 
-pub use sbc_core::stun::{answer, is_response, is_stun};
+pub use sbc_contract::stun::{answer, is_response, is_stun};
 
 /// The answers per second of one shard, which may all be sent at once.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use anyhow::Context as _;
 use sbc_base::cidr::Cidr;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::supervised;
-use sbc_core::guard::{Algorithm, OverLimit, RateFacts, RateKey, RateLimit, Rates};
-use sbc_core::stun::{self, Reply};
+use sbc_contract::guard::{Algorithm, OverLimit, RateFacts, RateKey, RateLimit, Rates};
+use sbc_contract::stun::{self, Reply};
 
 use super::{Settings, sockopt};
 use crate::telemetry::metrics::Metrics;

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use media_sockets::{Interest, Poller};
-use sbc_core::contract::{SendError, SendToken};
-use sbc_core::net::{ConnId, Flow, Interface, InterfaceId, Target, TlsFault, Transport};
+use sbc_contract::net::{ConnId, Flow, Interface, InterfaceId, Target, TlsFault, Transport};
+use sbc_contract::{SendError, SendToken};
 
 pub use floating::AddressLoss;
 use index::{ConnIndex, Opener};
@@ -575,7 +575,7 @@ impl Tcp {
     /// written.
     fn may_log(&self, remote: SocketAddr, what: impl std::hash::Hash) -> bool {
         let reporting = self.settings.refusals.reporting(Instant::now(), remote.ip(), what);
-        matches!(reporting, sbc_core::guard::Reporting::First { .. })
+        matches!(reporting, sbc_contract::guard::Reporting::First { .. })
     }
 
     fn log_tls_failure(&self, remote: SocketAddr, accepted: bool, fault: TlsFault, why: &str) {

@@ -2,7 +2,7 @@
 
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError as Bad, Error, ExtendedKeyPurpose};
-use sbc_core::net::TlsFault;
+use sbc_contract::net::TlsFault;
 use sbc_files::time::Utc;
 
 /// The explanation for a client whose certificate has only the usage `serverAuth`.

@@ -11,8 +11,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use bytes::Bytes;
 use hashbrown::DefaultHashBuilder;
 use media_sockets::Messages;
-use sbc_core::contract::{SendError, SendToken};
-use sbc_core::net::{Flow, InterfaceId, Transport};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
+use sbc_contract::{SendError, SendToken};
 use socket2::Socket;
 
 use super::mmsg::{Datagram, RecvBatch};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use sbc_core::net::ConnId;
+use sbc_contract::net::ConnId;
 
 /// The sum over all shards of a node.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,7 @@
 //! A node that an operator has drained serves while the other nodes have failed.
 
 use sbc_cluster::{Admission, Command, NodeId, NodeState};
-use sbc_core::call_id::CallId;
+use sbc_contract::call_id::CallId;
 
 use super::world::World;
 use super::{ONE, REPAIR_MS};

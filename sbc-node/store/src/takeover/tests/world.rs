@@ -10,8 +10,8 @@ use sbc_cloud::steward::Verdict;
 use sbc_cluster::{
     Admission, Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing,
 };
-use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, ReplicatedCall, Written};
+use sbc_contract::call_id::CallId;
+use sbc_contract::{Census, Command as CoreCommand, HandOverRound, ReplicatedCall, Written};
 use sbc_edge::cluster::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_edge::floating::Mac;

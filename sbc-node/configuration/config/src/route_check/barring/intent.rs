@@ -5,8 +5,8 @@
 
 use std::cell::OnceCell;
 
-use sbc_core::registrar::is_public_number;
-use sbc_core::routing::{RouteDecision, RouteMatch, RouteTarget, Trunk};
+use sbc_contract::registrar::is_public_number;
+use sbc_contract::routing::{RouteDecision, RouteMatch, RouteTarget, Trunk};
 
 use super::super::callers::Caller;
 use super::super::prober::{Call, Prober};

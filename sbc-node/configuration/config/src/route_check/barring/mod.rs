@@ -10,7 +10,7 @@ mod spellings;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
-use sbc_core::routing::{RouteConfig, RouteDecision, RouteMatch, RouteTarget, Trunk};
+use sbc_contract::routing::{RouteConfig, RouteDecision, RouteMatch, RouteTarget, Trunk};
 
 use self::intent::{Exception, Intent};
 use self::spellings::Spellings;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sbc_core::routing::{Field, Trunk, translate_number};
+use sbc_contract::routing::{Field, Trunk, translate_number};
 
 use super::super::prober::{Prober, as_sent};
 use super::super::shapes::Shape;

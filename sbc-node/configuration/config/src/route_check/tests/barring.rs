@@ -1,6 +1,6 @@
 //! Barring that does not work, and exceptions that are meant.
 
-use sbc_core::routing::UserMatch;
+use sbc_contract::routing::UserMatch;
 
 use super::super::shapes::{Shape, VARIANTS};
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use sbc_core::routing::{Assignment, Rows, Table};
+use sbc_contract::routing::{Assignment, Rows, Table};
 
 use super::super::{check_new_numbers, check_new_users};
 use super::*;

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use sbc_core::registrar::KnownUsers;
-use sbc_core::routing::{Field, RouteQuery, Routing, Table};
-use sbc_core::user_id::UserId;
+use sbc_contract::registrar::KnownUsers;
+use sbc_contract::routing::{Field, RouteQuery, Routing, Table};
+use sbc_contract::user_id::UserId;
 
 use super::*;
 

@@ -1,8 +1,9 @@
 //! Calls and registrations through a front, on virtual time.
 
-use sbc_core::fleet::SealFault;
-use sbc_core::net::Transport;
-use sbc_core::sip::{Edit, HeaderName, Limits, Message};
+use sbc_contract::ShardCore;
+use sbc_contract::fleet::SealFault;
+use sbc_contract::net::Transport;
+use sbc_contract::sip::{Edit, HeaderName, Limits, Message};
 
 use super::lab::{Datagram, FRONT, Lab, Party};
 use super::*;
@@ -352,10 +353,11 @@ fn a_dead_cell_costs_only_its_own_tenants_and_cells_exchange_nothing() {
 fn a_cell_takes_no_request_that_another_cell_has_meant_for_the_front() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     let invite = lab.request(CARRIER, "INVITE", NUMBERS, "");
-    let peer = sbc_core::net::Target::new(Transport::Udp, CARRIER.addr());
-    let claim = sbc_core::fleet::Claim { interface: "outside", peer, cell: Some("a"), name: None };
+    let peer = sbc_contract::net::Target::new(Transport::Udp, CARRIER.addr());
+    let claim =
+        sbc_contract::fleet::Claim { interface: "outside", peer, cell: Some("a"), name: None };
     let (from, to) = ("10.0.1.1:5090".parse().unwrap(), "10.0.2.1:5090".parse().unwrap());
-    let keys = sbc_core::fleet::Keys::new(["the key of this fleet"]);
+    let keys = sbc_contract::fleet::Keys::new(["the key of this fleet"]);
     let data = keys.seal(invite.as_bytes(), Some(claim), to, 1_800_000_002_000).unwrap();
     lab.deliver(Datagram { from, to, data });
     assert_eq!((faults(&lab, 2, SealFault::Claim), lab.nodes[2].core.stats().attempts), (1, 0));
@@ -449,7 +451,7 @@ fn rfc3261_21_5_7_a_request_that_no_datagram_of_the_link_can_hold_gets_513() {
 fn without_routes(message: &Message) -> Message {
     let mut edit = Edit::of(message);
     edit.remove_first(HeaderName::RecordRoute, usize::MAX);
-    sbc_core::sip::parse(edit.finish(), &Limits::default()).unwrap()
+    sbc_contract::sip::parse(edit.finish(), &Limits::default()).unwrap()
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Calls while a change of the configuration reaches one cluster after the other.
 
-use sbc_core::net::{DomainId, Transport};
-use sbc_core::sip::HeaderName;
+use sbc_contract::ShardCore;
+use sbc_contract::net::{DomainId, Transport};
+use sbc_contract::sip::HeaderName;
 
 use super::lab::{FRONT, Lab, Party};
 use super::*;

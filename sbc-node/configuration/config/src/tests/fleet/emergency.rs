@@ -1,9 +1,9 @@
 //! Emergency calls through a front, while cells are drained, dead or on another version.
 
-use sbc_core::contract::{Command, Input};
-use sbc_core::digest::{Account, Algorithm, Answerer};
-use sbc_core::net::Transport;
-use sbc_core::sip::HeaderName;
+use sbc_contract::digest::{Account, Algorithm, Answerer};
+use sbc_contract::net::Transport;
+use sbc_contract::sip::HeaderName;
+use sbc_contract::{Command, Input, ShardCore};
 
 use super::lab::{FRONT, Lab, Party};
 use super::*;

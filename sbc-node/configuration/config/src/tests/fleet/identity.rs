@@ -1,8 +1,8 @@
 //! Blocks, signatures and their record in the CDR, in calls through a front.
 
-use sbc_core::contract::CdrIdentity;
-use sbc_core::net::Transport;
-use sbc_core::sip::{HeaderName, Message};
+use sbc_contract::net::Transport;
+use sbc_contract::sip::{HeaderName, Message};
+use sbc_contract::{CdrIdentity, ShardCore};
 
 use super::lab::{Lab, Party};
 use super::*;

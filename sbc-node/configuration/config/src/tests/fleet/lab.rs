@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use sbc_core::contract::{
-    Cdr, Destination, Event, Input, Output, ProxyKey, ResolveError, Trace, WallClock,
+use sbc_contract::guard::Guard;
+use sbc_contract::media::SideSpec;
+use sbc_contract::media::fake::FakeAnchor;
+use sbc_contract::net::{ConnId, DomainId, Flow, Interface, Target, Transmit, Transport};
+use sbc_contract::sip::{self, HeaderName, Limits, Message};
+use sbc_contract::{
+    Cdr, Destination, Event, Input, Output, ProxyKey, ResolveError, ShardCore, Trace, WallClock,
 };
-use sbc_core::guard::Guard;
-use sbc_core::media::SideSpec;
-use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{ConnId, DomainId, Flow, Interface, Target, Transmit, Transport};
 use sbc_core::shard::Core;
-use sbc_core::sip::{self, HeaderName, Limits, Message};
 
 use super::*;
 
@@ -69,7 +69,7 @@ fn core_config(
     text: &str,
     running: Option<&Table>,
     now: Instant,
-) -> (sbc_core::contract::Config, Config) {
+) -> (sbc_contract::Config, Config) {
     let config = good(text);
     let keys = Keys::standalone(ProxyKey::new([7; 32]));
     (config.core(running, &keys, now).unwrap(), config)

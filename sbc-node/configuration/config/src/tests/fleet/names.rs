@@ -1,7 +1,7 @@
 //! A fleet whose link has names, as on Kubernetes: the DNS lags behind its nodes, or fails.
 
-use sbc_core::contract::ResolveError;
-use sbc_core::net::Transport;
+use sbc_contract::net::Transport;
+use sbc_contract::{ResolveError, ShardCore};
 
 use super::lab::{FRONT, Lab, Party};
 use super::{SHARED, cell, front};

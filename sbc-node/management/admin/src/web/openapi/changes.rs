@@ -1,7 +1,7 @@
 //! Describes provisioning and the versions of the configuration.
 
 use sbc_config::provisioned::{self, Kind};
-use sbc_core::registrar::APPEARANCES_MAX;
+use sbc_contract::registrar::APPEARANCES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::messages::reference;

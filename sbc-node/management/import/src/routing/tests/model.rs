@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use sbc_core::routing::RouteQuery;
+use sbc_contract::routing::RouteQuery;
 
 use super::{Calls, MONDAY_S, table};
 use crate::source::Memory;

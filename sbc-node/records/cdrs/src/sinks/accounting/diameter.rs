@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sbc_core::consult::Payer;
-use sbc_core::user_id::UserId;
+use sbc_contract::consult::Payer;
+use sbc_contract::user_id::UserId;
 use sbc_diameter::{
     AccountingRecord, Application, CallInformation, Client, PeerConfig, RecordType, SUCCESS,
 };

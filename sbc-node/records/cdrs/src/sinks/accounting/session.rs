@@ -1,7 +1,7 @@
 //! The session of a call in accounting, from its event, its state or its record.
 
-use sbc_core::b2bua::{CallState, CallSummary};
-use sbc_core::sip::value::{FromValue as _, Reason};
+use sbc_contract::sip::value::{FromValue as _, Reason};
+use sbc_contract::{CallState, CallSummary};
 use sbc_diameter::{Cause, Vector};
 use sbc_edge::telemetry::events::LiveEvent;
 use sbc_files::names::user_part;

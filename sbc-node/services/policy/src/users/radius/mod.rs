@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use packet::{Form, PACKET_MAX, RadiusReply, Request};
 use sbc_base::secret::Secret;
-use sbc_core::registrar::{AskUser, DirectoryReply, User};
+use sbc_contract::registrar::{AskUser, DirectoryReply, User};
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;

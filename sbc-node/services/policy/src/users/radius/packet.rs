@@ -8,7 +8,7 @@ mod challenge;
 pub mod fuzz;
 
 use md5::{Digest as _, Md5};
-use sbc_core::registrar::AskUser;
+use sbc_contract::registrar::AskUser;
 use serde::Deserialize;
 
 pub use challenge::Challenge;

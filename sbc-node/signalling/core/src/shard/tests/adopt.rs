@@ -9,7 +9,9 @@ use super::basic::*;
 use super::recording::renegotiate;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, EndCause, EndedBy, Input, MessageOwner, Output, ReplicatedCall};
+use crate::contract::{
+    AdoptMode, EndCause, EndedBy, Input, MessageOwner, Output, ReplicatedCall, ShardCore,
+};
 use crate::media::Side;
 use crate::net::{ConnId, Destination, Flow};
 use crate::sip::HeaderName;

@@ -4,8 +4,9 @@ use super::audio::*;
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::{Control, Prompt};
-use crate::contract::{AdoptMode, AudioEventKind, EndCause, EndedBy, Input, MediaReport};
+use crate::contract::{
+    AdoptMode, AudioEventKind, Control, EndCause, EndedBy, Input, MediaReport, Prompt, ShardCore,
+};
 use crate::fixtures;
 use crate::media::{Keys, PlayMode, Side, SourceCheckpoint};
 use crate::routing::{Announcements, AudioPolicy, Hold, RejectCause, RouteMatch, RouteTarget};

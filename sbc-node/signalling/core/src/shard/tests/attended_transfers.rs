@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::basic::*;
 use super::transfers::assert_reported_in_another_call;
 use super::world::*;
-use crate::contract::{AdoptMode, ComponentOrder, EndCause, EndedBy, Input, Replaced, WatchReport};
+use crate::contract::{
+    AdoptMode, ComponentOrder, EndCause, EndedBy, Input, Replaced, ShardCore, WatchReport,
+};
 use crate::media::Side;
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message};
@@ -238,7 +240,7 @@ fn rfc3261_14_1_the_legs_are_joined_only_after_our_open_reinvite() {
     let mut office = Office::new(1, SDP_TARGET);
     let w = &mut office.shards[0];
     let id = w.core.calls().next().unwrap().id;
-    w.control(id, &crate::b2bua::Control::Hold).unwrap();
+    w.control(id, &crate::contract::Control::Hold).unwrap();
     let to_transferor = w.expect(Who::A, "INVITE");
     w.answer(Who::A, &to_transferor, 200, "", &sdp(&SDP_A.replace("sendrecv", "inactive")));
     w.expect(Who::A, "ACK");

@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::world::*;
 use crate::call_id::CallId;
-use crate::contract::{Input, MediaReport};
+use crate::contract::{Input, MediaReport, ShardCore};
 use crate::media::{MediaId, Processing, Side};
 use crate::routing::AudioPolicy;
 use crate::sip::Message;

@@ -5,6 +5,7 @@ use super::basic::invite_text;
 use super::negotiation::take_over;
 use super::session::hang_up;
 use super::world::*;
+use crate::contract::ShardCore;
 
 fn limited(max_kbps: u32) -> Settings {
     let mut settings = Settings::new();

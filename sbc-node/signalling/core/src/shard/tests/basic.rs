@@ -1,7 +1,7 @@
 //! Calls from INVITE to BYE, and calls that fail before an answer.
 
 use super::world::*;
-use crate::contract::EndedBy;
+use crate::contract::{EndedBy, ShardCore};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message};
 

@@ -7,7 +7,7 @@ use super::basic::{SDP_A, SDP_B, a_acks, invite_text, sdp};
 use super::presence::{has, notified, office, register, says};
 use super::presence_limits::{node, replicate};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::{Lists, Mwi, Policy, PresenceUpdate};
 use crate::sip::HeaderName;
 

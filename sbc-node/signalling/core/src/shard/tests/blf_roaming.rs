@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::presence::{exchange, has, notified, office};
 use super::presence_limits::replicate;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::net::{ConnId, Flow, Transport};
 use crate::presence::{Mwi, Policy, PresenceUpdate, Value};
 use crate::sip::{HeaderName, Message};

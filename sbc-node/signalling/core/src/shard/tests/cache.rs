@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::users::{register, settings};
 use super::world::*;
-use crate::contract::{Input, ResolveError};
+use crate::contract::{Input, ResolveError, ShardCore};
 use crate::net::{Target, Transport};
 use crate::registrar::{AorState, BindingRecord, ReplicatedBinding, UpstreamMode, UpstreamPolicy};
 use crate::sip::{HeaderName, Message};

@@ -6,7 +6,7 @@ use super::basic::{SDP_A, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{Cdr, Command, EndCause, EndedBy, Input, MediaReport};
+use crate::contract::{Cdr, Command, EndCause, EndedBy, Input, MediaReport, ShardCore};
 use crate::guard::Zone;
 use crate::media::{Digit, Side};
 use crate::queues::{Acceptance, CallbackKey, LeaveKey, Queue, QueueOutcome, WithoutAgents};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::basic::*;
 use super::world::*;
 use crate::consult::*;
-use crate::contract::{Command, Input};
+use crate::contract::{Command, Input, ShardCore};
 use crate::routing::RejectCause;
 use crate::sip::HeaderName;
 

@@ -8,7 +8,7 @@ use sbc_base::secret::Secret;
 use super::basic::*;
 use super::users::{challenged, register, settings};
 use super::world::*;
-use crate::contract::{AttemptCause, Command, EndCause, EndedBy, Input};
+use crate::contract::{AttemptCause, Command, EndCause, EndedBy, Input, ShardCore};
 use crate::guard::{Guard, GuardConfig};
 use crate::net::{SendError, TlsFault};
 use crate::routing::{Credential, PeerProblem};

@@ -10,10 +10,10 @@ use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster::*;
 use super::switchboard::Lines;
 use super::world::*;
-use crate::b2bua::{CallState, CallSummary};
 use crate::call_id::CallId;
 use crate::contract::{
-    Cdr, Command, ComponentOrder, GroupChange, HandOverRound, Input, MediaReport,
+    CallState, CallSummary, Cdr, Command, ComponentOrder, GroupChange, HandOverRound, Input,
+    MediaReport, ShardCore,
 };
 use crate::media::{Digit, Play, Side};
 use crate::queues::{Address, Queue, QueueOutcome, QueuePlan, RingGroup};

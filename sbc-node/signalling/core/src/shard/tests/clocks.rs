@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, Cdr, Input, WallClock};
+use crate::contract::{AdoptMode, Cdr, Input, ShardCore, WallClock};
 
 const HOUR_MS: i64 = 3_600_000;
 /// The time of day at which a `World` begins.

@@ -3,9 +3,8 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::{Control, Obstacle};
 use crate::call_id::CallId;
-use crate::contract::{EndCause, EndedBy, Input};
+use crate::contract::{Control, EndCause, EndedBy, Input, Obstacle, ShardCore};
 use crate::media::{MediaId, Side};
 
 fn up() -> (World, UpCall, CallId) {

@@ -3,7 +3,7 @@
 use super::hoster::{last_status, route, to};
 use super::presence::{has, notified, office, register, says};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::net::{Flow, INTERNAL, InterfaceId, Transport};
 use crate::presence::{Mwi, Policy, PresenceUpdate};
 use crate::routing::RouteMatch;

@@ -3,8 +3,7 @@
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::users::{register, settings};
 use super::world::*;
-use crate::b2bua::{Dial, NotDialled};
-use crate::contract::{EndCause, EndedBy};
+use crate::contract::{Dial, EndCause, EndedBy, NotDialled, ShardCore};
 use crate::sip::HeaderName;
 
 const CONTACT: &str = "Contact: <sip:bob@192.0.2.1>\n";

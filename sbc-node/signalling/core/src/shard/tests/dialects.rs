@@ -2,7 +2,7 @@
 
 use super::basic::*;
 use super::world::*;
-use crate::b2bua::Control;
+use crate::contract::Control;
 use crate::media::Side;
 use crate::routing::{
     CallerHeader, DialledHeader, Diversions, Field, OwnUser, RegisterConfig, Translation,

@@ -5,8 +5,7 @@ use super::basic::{UpCall, a_acks};
 use super::negotiation::take_over;
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::Control;
-use crate::contract::{AdoptMode, Input};
+use crate::contract::{AdoptMode, Control, Input};
 use crate::media::{MediaId, Side};
 use crate::sip::Message;
 
@@ -91,7 +90,7 @@ fn the_media_comes_back_for_an_application_also_after_a_takeover() {
     let id = w.records[0].id;
     let mut w = heir_of(&w, &call, zoned("lan", "lan"));
     w.nothing(Who::A);
-    let prompt = crate::b2bua::Prompt::Listen;
+    let prompt = crate::contract::Prompt::Listen;
     w.control(id, &Control::Prompt(Side::A, prompt)).unwrap();
     assert_eq!(both_accept(&mut w), Side::BOTH.map(|side| relay_port(&w, side)));
     w.nothing(Who::A);

@@ -9,9 +9,9 @@ use super::basic::*;
 use super::prepaid::{pending_ends, readopt};
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::{Control, Obstacle, Prompt};
 use crate::contract::{
-    AdoptMode, AudioEventKind, DtmfDigits, EndedBy, GatherEnd, Input, MediaReport,
+    AdoptMode, AudioEventKind, Control, DtmfDigits, EndedBy, GatherEnd, Input, MediaReport,
+    Obstacle, Prompt, ShardCore,
 };
 use crate::media::{Digit, Side};
 use crate::routing::{AudioPolicy, DtmfMode};

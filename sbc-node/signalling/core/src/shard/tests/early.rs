@@ -3,6 +3,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::sip::HeaderName;
 
 const RELIABLE: &str = "Require: 100rel\nRSeq: 7\n";

@@ -3,7 +3,9 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, Command, EndedBy, Input, MessageOwner, ReplicatedCall, Written};
+use crate::contract::{
+    AdoptMode, Command, EndedBy, Input, MessageOwner, ReplicatedCall, ShardCore, Written,
+};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message};
 

@@ -7,7 +7,7 @@ use super::hoster::{A100, hoster, prefixes, received, route, to};
 use super::presence::{has, office, says};
 use super::presence_limits::{node, replicate};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::presence::{Policy, PresenceUpdate};
 use crate::registrar::{DirectoryReply, User, UserSettings};

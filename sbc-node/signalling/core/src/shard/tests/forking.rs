@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::users::{call, register, settings};
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::sip::Message;
 
 /// Registers these contacts for Bob and calls him.

@@ -9,7 +9,7 @@ use super::cache::{CHALLENGE, cache_settings, resolve, state};
 use super::pbx_lines::notify;
 use super::users::register;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::guard::{Guard, GuardConfig};
 use crate::registrar::UpstreamMode;
 use crate::routing::{CoreRegistrar, ImsPolicy, RouteMatch, RouteTarget, VectorPolicy};

@@ -7,6 +7,7 @@ use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster;
 use super::users::{register, settings};
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::registrar::UserSettings;
 use crate::routing::{Field, Peer, RouteMatch, RouteTarget, Translation};
 use crate::sip::{HeaderName, Message, Method};

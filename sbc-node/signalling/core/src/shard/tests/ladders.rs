@@ -3,7 +3,7 @@
 
 use super::basic::*;
 use super::world::*;
-use crate::contract::{Command, Input};
+use crate::contract::{Command, Input, ShardCore};
 
 fn ladder(w: &World) -> Vec<&str> {
     w.traces.iter().map(|line| line.split(" sip:").next().unwrap().trim()).collect()

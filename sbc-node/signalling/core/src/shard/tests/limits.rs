@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::guard::{
     Access, AccessList, AccessRule, Algorithm, CountryRule, FraudProfile, Guard, GuardConfig,
     OverLimit, Overload, OverloadConfig, PikeConfig, RateKey, RateLimit, Threshold, Zone,

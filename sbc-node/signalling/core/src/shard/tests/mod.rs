@@ -5,7 +5,6 @@
 mod adopt;
 mod agents;
 mod amr;
-mod anchor;
 mod announcements;
 mod attacks;
 mod attended_transfers;

@@ -13,7 +13,7 @@ use crate::consult::{Consulting, Findings, Reply};
 use crate::contract::HandOverRound::{self, Last, Patient};
 use crate::contract::{
     AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, MessageOwner, ReplicatedCall,
-    WallClock,
+    ShardCore, WallClock,
 };
 use crate::media::Side;
 use crate::net::{ConnId, Flow, Transport};

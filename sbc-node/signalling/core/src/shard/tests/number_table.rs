@@ -5,6 +5,7 @@ use regex::Regex;
 use super::basic::*;
 use super::hoster::{self, route, to};
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::routing::{
     Assignment, Field, RejectCause, RouteMatch, RouteQuery, RouteTarget, Translation,
 };

@@ -368,8 +368,3 @@ Contact: <sip:bob@[2001:db8::2]:5060>
         assert!(w.anchor.side(0, Side::B).spares.is_empty());
     }
 }
-
-#[test]
-fn the_fake_anchor_keeps_the_contract_of_the_relay() {
-    crate::media::contract::keep(&mut FakeAnchor::default());
-}

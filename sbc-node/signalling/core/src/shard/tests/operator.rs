@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::CallState;
-use crate::contract::{Command, EndCause, EndedBy, Input};
+use crate::contract::{CallState, Command, EndCause, EndedBy, Input, ShardCore};
 use crate::media::MediaId;
 use crate::sip::HeaderName;
 

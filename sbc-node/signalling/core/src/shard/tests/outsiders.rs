@@ -8,7 +8,7 @@ use super::basic::{SDP_A, b_request, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::b2bua::Control;
+use crate::contract::{Control, ShardCore};
 use crate::media::Side;
 use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::registrar::UserSettings;

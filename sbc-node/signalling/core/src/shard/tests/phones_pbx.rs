@@ -4,7 +4,7 @@
 use super::basic::{SDP_A, sdp};
 use super::users::settings;
 use super::world::*;
-use crate::contract::{Input, MessageOwner, ReplicatedSubscription};
+use crate::contract::{Input, MessageOwner, ReplicatedSubscription, ShardCore};
 use crate::net::{ConnId, Flow, Transport};
 use crate::sip::{HeaderName, Message};
 

@@ -9,7 +9,7 @@ use super::recording::{KEY, file, text};
 use super::screening::rule;
 use super::world::*;
 use crate::consult::{Decision, Question, Reply};
-use crate::contract::{AdoptMode, Command, EndCause, EndedBy, Input, PickupStep};
+use crate::contract::{AdoptMode, Command, EndCause, EndedBy, Input, PickupStep, ShardCore};
 use crate::guard::OverLimit;
 use crate::media::{Keys, Side};
 use crate::net::ConnId;
@@ -349,7 +349,7 @@ fn neither_the_own_call_nor_a_click_to_dial_is_picked_up() {
     let mut h = Hoster::begin(office());
     A100.calls(&mut h.w, "sip:101@a.example");
     ring(&mut h, A101);
-    h.w.dial(&crate::b2bua::Dial { user: A102.0.into(), to: "+1900555".into() }).unwrap();
+    h.w.dial(&crate::contract::Dial { user: A102.0.into(), to: "+1900555".into() }).unwrap();
     ring(&mut h, A102);
     assert_eq!(picks(&mut h, SDP_B), Some(404));
 }

@@ -8,8 +8,8 @@ use super::world::*;
 use crate::call_id::CallId;
 use crate::consult::{Charge, Payer, Question, Reply};
 use crate::contract::{
-    AdoptMode, CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, WallClock,
-    WatchReport,
+    AdoptMode, CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, ShardCore,
+    WallClock, WatchReport,
 };
 use crate::routing::{Assignment, Field, Redirects, Transfers, Translation};
 use crate::user_id::UserId;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::users;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::fixtures;
 use crate::presence::{Lists, Mwi, Policy, PresenceUpdate};
 use crate::registrar::{SpeedDials, User};
@@ -282,8 +282,8 @@ fn an_erased_message_never_arrives_and_the_others_do() {
     let is_first = |aor: &str, message: &crate::presence::StoredMessage| {
         aor == "bob@example.com" && message.body == "one"
     };
-    assert_eq!(w.core.count_messages(is_first), 1);
-    assert_eq!(w.core.erase_messages(w.now, &mut w.anchor, is_first), 1);
+    assert_eq!(w.core.count_messages(&is_first), 1);
+    assert_eq!(w.core.erase_messages(w.now, &mut w.anchor, &is_first), 1);
     assert_eq!(w.core.presence_stats().messages, 1);
     register(&mut w, Who::B);
     assert_eq!(w.expect(Who::B, "MESSAGE").body(), b"two");

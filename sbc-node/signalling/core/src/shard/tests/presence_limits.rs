@@ -4,7 +4,7 @@ use super::basic::{SDP_A, sdp};
 use super::hoster::{route, to};
 use super::presence::{notified, office, register, says};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::{MessagePolicy, Package, Policy, PresenceUpdate, Value, Written};
 use crate::routing::RouteMatch;
 use crate::sip::HeaderName;

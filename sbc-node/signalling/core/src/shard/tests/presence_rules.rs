@@ -7,7 +7,7 @@ use super::basic::invite_text;
 use super::presence::{exchange, has, notified, office, register, says, says_again};
 use super::presence_limits::replicate;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::rules::{Condition, Handling, Many, Names, Permissions, Rule, Rules};
 use crate::presence::{PersonalLists, Policy, PresenceUpdate, RuleChanges};
 use crate::registrar::{User, Users};

@@ -12,7 +12,7 @@ use super::cache::{cache_settings, grant, resolve};
 use super::presence::{office, says};
 use super::world::*;
 use crate::consult::{Question, Reply, Wake, WakeReason};
-use crate::contract::{Command, Input, ResolveId};
+use crate::contract::{Command, Input, ResolveId, ShardCore};
 use crate::net::{ConnId, Flow, Transport};
 use crate::presence::Policy;
 use crate::registrar::{AorState, PushPolicy, ReplicatedBinding, UpstreamMode};

@@ -8,7 +8,9 @@ use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input};
+use crate::contract::{
+    AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input, ShardCore,
+};
 use crate::media::{MediaId, Side};
 use crate::queues::{
     AgentOrder, CallRef, CallReport, PriorityRule, Queue, QueueOutcome, WaitingCaller,

@@ -4,7 +4,7 @@ use super::adopt::lost_call;
 use super::basic::*;
 use super::users;
 use super::world::*;
-use crate::contract::{AdoptMode, Input, ReplicatedCall};
+use crate::contract::{AdoptMode, Input, ReplicatedCall, ShardCore};
 use crate::net::{ConnId, Flow, Transport};
 
 /// A connection from B's host.

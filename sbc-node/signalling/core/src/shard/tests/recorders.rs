@@ -11,6 +11,7 @@ use super::recording::{KEY, events, record, renegotiate, taps, text};
 use super::world::*;
 use crate::contract::{
     EndCause, EndedBy, Input, RecordingAction, RecordingFailure, RecordingTarget, ResolveError,
+    ShardCore,
 };
 use crate::media::{Keys, Side};
 use crate::net::{Target, Transport};

@@ -8,12 +8,11 @@ use super::audio::{answer, audio, offer};
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::{Control, Obstacle};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Reply};
 use crate::contract::{
-    Command, EndCause, EndedBy, Gap, Input, RecordedFile, RecordingAction, RecordingEvent,
-    RecordingFailure, RecordingFault, RecordingTarget,
+    Command, Control, EndCause, EndedBy, Gap, Input, Obstacle, RecordedFile, RecordingAction,
+    RecordingEvent, RecordingFailure, RecordingFault, RecordingTarget, ShardCore,
 };
 use crate::media::{Keys, MediaId, Side};
 use crate::routing::{

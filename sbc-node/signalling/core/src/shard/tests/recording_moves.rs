@@ -8,9 +8,8 @@ use super::recorders::*;
 use super::recording::{call_id, file, record, to_files};
 use super::session::hang_up;
 use super::world::*;
-use crate::b2bua::Control;
 use crate::contract::{
-    AdoptMode, Command, Gap, Input, RecordingAction, RecordingFailure, RecordingFault,
+    AdoptMode, Command, Control, Gap, Input, RecordingAction, RecordingFailure, RecordingFault,
     ReplicatedCall,
 };
 use crate::media::Side;

@@ -11,7 +11,7 @@ use super::scripts::{Verdict, script};
 use super::signatures::signing;
 use super::world::*;
 use crate::consult::{Consulting, Decision, Destination, Findings, RedirectTo, Reply};
-use crate::contract::{EndCause, EndedBy, Input};
+use crate::contract::{EndCause, EndedBy, Input, ShardCore};
 use crate::net::Transport;
 use crate::routing::RedirectExtra::{ContactIdentity, Identity, RoutingNumber};
 use crate::routing::{

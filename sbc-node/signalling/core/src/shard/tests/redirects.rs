@@ -8,7 +8,7 @@ use super::cache::{cache_settings, grant, resolve};
 use super::hoster::{prefixes, route, to};
 use super::users::{register, settings as with_phones};
 use super::world::*;
-use crate::contract::{AttemptCause, EndCause, EndedBy, Input, ResolveError};
+use crate::contract::{AttemptCause, EndCause, EndedBy, Input, ResolveError, ShardCore};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::net::{ConnId, Transport};
 use crate::registrar::UpstreamMode;

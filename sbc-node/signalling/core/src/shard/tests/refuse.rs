@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{Command, Input};
+use crate::contract::{Command, Input, ShardCore};
 use crate::guard::{Guard, GuardConfig, OverLimit};
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::{Defect, HeaderName};

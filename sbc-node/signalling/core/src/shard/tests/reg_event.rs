@@ -7,7 +7,7 @@ use super::presence::{has, notified, office, says, says_again};
 use super::presence_limits::{node, replicate};
 use super::users::register;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::{Policy, xml};
 use crate::registrar::{AorState, ReplicatedBinding, Users, contact_key};
 use crate::sip::{HeaderName, Message};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::hoster::*;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::{Policy, PresenceUpdate};
 use crate::registrar::{UserSettings, Users};
 use crate::sip::{HeaderName, Message};

@@ -7,6 +7,7 @@ use super::recorders::{SDP_RECORDER, accept, to_recorder};
 use super::session::hang_up;
 use super::transfer::with_credentials;
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::routing::{Credential, RecordMode, SessionTimerMode};
 use crate::sip::{HeaderName, Message};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::hoster::*;
 use super::presence_limits::replicate;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::digest::Algorithm;
 use crate::presence::{Policy, Value};
 use crate::registrar::{User, Users};

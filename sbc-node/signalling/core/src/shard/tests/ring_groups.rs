@@ -7,7 +7,7 @@ use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::consult::Question;
-use crate::contract::{Command, GroupChange, HandOverRound, Input};
+use crate::contract::{Command, GroupChange, HandOverRound, Input, ShardCore};
 use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::sip::HeaderName;

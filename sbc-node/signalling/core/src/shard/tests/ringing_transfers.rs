@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{EndCause, EndedBy, Input};
+use crate::contract::{EndCause, EndedBy, Input, ShardCore};
 use crate::ids::HintKey;
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message, Method, percent_decode};

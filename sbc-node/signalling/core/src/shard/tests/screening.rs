@@ -9,7 +9,7 @@ use super::hoster::{A100, B100, Hoster, hoster};
 use super::network_blocked::REASON;
 use super::world::*;
 use crate::consult::{Consulting, Findings, Question, Reply, Verified};
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::routing::ScreenAction::{Block, Count, Pass, Refuse, Replace, Withhold};
 use crate::routing::{
     LookupAnswer, NumberList, NumberSet, RejectCause, ScreenAction, ScreenConditions, ScreenRule,

@@ -10,7 +10,7 @@ use super::basic::*;
 use super::transfer::CHALLENGE;
 use super::world::*;
 use crate::consult::{Decision, Destination, LookUp, Question, Reply};
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::routing::Credential;
 use crate::rules::{Name, Part};
 use crate::script::{Hook, HookResult, Scene, Script, Source};

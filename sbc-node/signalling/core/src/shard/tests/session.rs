@@ -2,7 +2,7 @@
 
 use super::basic::*;
 use super::world::*;
-use crate::contract::{EndCause, EndedBy};
+use crate::contract::{EndCause, EndedBy, ShardCore};
 use crate::media::Side;
 use crate::sip::HeaderName;
 

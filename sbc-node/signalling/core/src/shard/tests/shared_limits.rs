@@ -5,7 +5,7 @@ use super::hoster::{B100, Cause, Hoster, hoster};
 use super::world::*;
 use super::{interfaces, recorders, users};
 use crate::consult::{Decision, Reply};
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::guard::OverLimit;
 use crate::routing::{
     Announcements, CallLimits, CallerLimit, CallsBy, Destination, LimitKey, RecordMode,

@@ -7,7 +7,7 @@ use super::basic::{SDP_A, SDP_B, sdp};
 use super::centre::{Centre, Services, addresses};
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{AdoptMode, Input};
+use crate::contract::{AdoptMode, Input, ShardCore};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::registrar::UserSettings;

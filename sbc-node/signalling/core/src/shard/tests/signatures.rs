@@ -10,7 +10,7 @@ use super::basic::*;
 use super::hoster::{A100, A102, Cause, Hoster, hoster};
 use super::screening::numbers;
 use super::world::*;
-use crate::contract::{AdoptMode, Input};
+use crate::contract::{AdoptMode, Input, ShardCore};
 use crate::passport::Signature;
 use crate::routing::{Assignment, Field, Translation};
 use crate::sip::value::{Date, FromValue};

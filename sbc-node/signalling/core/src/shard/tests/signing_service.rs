@@ -7,7 +7,7 @@ use super::hoster::{route, to};
 use super::network_blocked::{REASON, blocks};
 use super::signatures::{identities, token};
 use super::world::*;
-use crate::contract::{Input, ResolveError};
+use crate::contract::{Input, ResolveError, ShardCore};
 use crate::routing::RouteMatch;
 use crate::sip::{HeaderName, Message};
 use crate::stir::{Attestation, AttestationPolicy};

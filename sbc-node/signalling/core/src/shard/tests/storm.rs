@@ -10,10 +10,9 @@ use rand::{RngExt, SeedableRng};
 
 use super::basic::{SDP_A, SDP_B};
 use super::world::{FakeAnchor, INSIDE, OUTSIDE, Settings, Who, response_text, wire_form};
-use crate::contract::{Cdr, Destination, Event, Input, Output, WallClock};
+use crate::contract::{Cdr, Destination, Event, Input, Output, ShardCore, WallClock};
 use crate::ids::{Ids, ShardHint};
-use crate::net::Transmit;
-use crate::net::{Flow, Target, Transport};
+use crate::net::{Flow, Target, Transmit, Transport};
 use crate::shard::Core;
 use crate::sim::{Faults, Host, World};
 use crate::sip::{HeaderName, Limits, Lines, Message, Method, parse, validate};

@@ -3,6 +3,7 @@
 use super::basic::{a_request, invite_text};
 use super::transfer::{CHALLENGE, with_credentials};
 use super::world::*;
+use crate::contract::ShardCore;
 use crate::sip::{HeaderName, Message};
 
 /// A request of A outside any dialog.

@@ -6,7 +6,7 @@ use sbc_lines::{Cluster, Input as LineInput, Output, Switchboard, Ticket};
 
 use super::world::World;
 use crate::consult::{Question, Reply};
-use crate::contract::{ComponentOrder, Input, ResolveId, WatchReport};
+use crate::contract::{ComponentOrder, Input, ResolveId, ShardCore, WatchReport};
 
 pub(super) struct Lines {
     pub(super) board: Switchboard,

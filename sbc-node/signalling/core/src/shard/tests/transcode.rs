@@ -4,7 +4,7 @@ use super::audio::*;
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, Input, MediaReport};
+use crate::contract::{AdoptMode, Input, MediaReport, ShardCore};
 use crate::media::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
 use crate::media::{Interval, Keys, Mos, Processing, Side};
 use crate::routing::{AudioPolicy, FaxMode, MediaSecurity};
@@ -117,7 +117,7 @@ fn rfc3264_8_an_open_or_refused_offer_changes_no_transcoding() {
     let before = transcodings(&w);
     w.b_sends(&call.invite, "bobtag", "INVITE", 1, &audio(Who::B, "0", ""));
     let invite = w.expect(Who::A, "INVITE");
-    let listen = crate::b2bua::Control::Prompt(Side::A, crate::b2bua::Prompt::Listen);
+    let listen = crate::contract::Control::Prompt(Side::A, crate::contract::Prompt::Listen);
     assert_eq!(w.control(call_id(&w), &listen), Ok(()));
     assert_eq!(transcodings(&w), before);
     w.answer(Who::A, &invite, 488, "", "");
@@ -160,7 +160,10 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     let t38 = media_types::T38 { max_bit_rate: 9_600, max_datagram: 200 };
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
-    assert!(w.records.last().unwrap().relay_orders()[0].converts(), "not for the standby kernel");
+    assert!(
+        sbc_b2bua::standby_orders(&w.records.last().unwrap())[0].converts(),
+        "not for the standby kernel"
+    );
 
     b_offers(&mut w, &call, 1, (&sdp(SDP_B), &sdp(SDP_A)));
     assert_eq!(processing(&w, Side::A).t38, None);
@@ -226,7 +229,7 @@ fn the_next_node_transcodes_alike_and_notes_the_takeover() {
     let call = transcoded(&mut w);
     let before = Side::BOTH.map(|side| processing(&w, side));
     let record = w.records[0].clone();
-    let prepared = record.relay_orders().remove(0).processings;
+    let prepared = sbc_b2bua::standby_orders(&record).remove(0).processings;
     assert_eq!(prepared.map(|side| side.convert), before.clone().map(|side| side.convert));
 
     let mut w = Settings { seed: 2, ..settings(&[G729]) }.begin();
@@ -242,7 +245,7 @@ fn the_relay_gets_no_processing_for_a_plain_call_and_its_mos_names_the_trunk() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     assert_eq!(processing(&w, Side::A), Processing::default());
-    assert_eq!(w.records[0].relay_orders(), [Default::default()]);
+    assert_eq!(sbc_b2bua::standby_orders(&w.records[0]), [Default::default()]);
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
     assert_eq!(w.mos_reports, [("one".into(), Mos(300))]);

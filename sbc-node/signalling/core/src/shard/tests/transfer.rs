@@ -5,7 +5,7 @@ use sbc_base::secret::Secret;
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{Input, ResolveError};
+use crate::contract::{Input, ResolveError, ShardCore};
 use crate::net::{Target, Transport};
 use crate::routing::{Credential, HeaderPolicy, Peer, Transfers};
 use crate::sip::{HeaderName, Repeat, percent_decode};

@@ -8,7 +8,7 @@ use super::cache::{cache_settings, grant, resolve};
 use super::push::flow;
 use super::users;
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::net::{Flow, Listener, Target, Transport};
 use crate::registrar::UpstreamMode;
 use crate::sip::Message;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::users::{challenged, register, settings};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::digest::Algorithm;
 use crate::guard::{Guard, GuardConfig};
 use crate::registrar::{DirectoryReply, RemotePolicy, User};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::world::*;
-use crate::contract::{Input, Locate, RegistrarConfig};
+use crate::contract::{Input, Locate, RegistrarConfig, ShardCore};
 use crate::digest::{Account, Algorithm, Answerer, NonceKey};
 use crate::registrar::{
     AuthPolicy, ChangedSettings, Device, Flows, Keepalive, KeepaliveKind, LocatedContact, Reach,

@@ -5,8 +5,7 @@ use media_types::Feedback;
 
 use super::basic::*;
 use super::world::*;
-use crate::b2bua::Control;
-use crate::contract::{AdoptMode, Input, MediaReport, ReplicatedCall};
+use crate::contract::{AdoptMode, Control, Input, MediaReport, ReplicatedCall};
 use crate::media::Side;
 use crate::routing::{AudioPolicy, MediaSecurity};
 use crate::sdp::Sdp;

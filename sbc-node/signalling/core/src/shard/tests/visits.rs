@@ -9,7 +9,7 @@ use super::centre::*;
 use super::hoster::*;
 use super::prepaid::{pending_ends, readopt};
 use super::world::*;
-use crate::contract::{Input, MediaReport};
+use crate::contract::{Input, MediaReport, ShardCore};
 use crate::media::{Digit, MediaId, Side};
 use crate::queues::{Acceptance, Queue, QueueOutcome, RingGroup, RingOrder};
 use crate::routing::Transfers;

@@ -3,8 +3,7 @@
 use super::basic::*;
 use super::signatures::{identities, signing};
 use super::world::*;
-use crate::b2bua::Control;
-use crate::contract::{AdoptMode, Cdr, Input, ReplicatedCall};
+use crate::contract::{AdoptMode, Cdr, Control, Input, ReplicatedCall, ShardCore};
 use crate::media::Side;
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message};

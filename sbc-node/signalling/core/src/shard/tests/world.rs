@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 pub(super) use self::settings::{Settings, next, peer};
 pub(super) use super::wire_form::wire_form;
-use crate::b2bua::{Control, NotDialled, Obstacle};
 use crate::call_id::CallId;
 use crate::contract::{
-    Cdr, ComponentOrder, Config, Destination, Event, Input, Output, Record, RefusedRequest,
-    ReplicatedCall, ResolveId, SendError, StoreId, WallClock, WatchReport,
+    Cdr, ComponentOrder, Config, Control, Destination, Event, Input, NotDialled, Obstacle, Output,
+    Record, RefusedRequest, ReplicatedCall, ResolveId, SendError, ShardCore, StoreId, WallClock,
+    WatchReport,
 };
 pub(super) use crate::media::fake::FakeAnchor;
 use crate::net::{ConnId, Flow, InterfaceId, Transmit, Transport};
@@ -224,7 +224,7 @@ impl World {
         result
     }
 
-    pub(super) fn dial(&mut self, dial: &crate::b2bua::Dial) -> Result<CallId, NotDialled> {
+    pub(super) fn dial(&mut self, dial: &crate::contract::Dial) -> Result<CallId, NotDialled> {
         let result = self.core.dial(self.now, &mut self.anchor, dial);
         self.drain();
         result
@@ -278,7 +278,8 @@ impl World {
                 Output::Store { id, wait, record } => {
                     match record {
                         Record::Call(call) => {
-                            let mut streams = call.streams.iter().zip(call.relay_orders());
+                            let mut streams =
+                                call.streams.iter().zip(sbc_b2bua::standby_orders(&call));
                             let lies =
                                 streams.any(|(s, orders)| s.is_plain && orders != <_>::default());
                             assert!(!lies, "a stream that has orders is written as plain");

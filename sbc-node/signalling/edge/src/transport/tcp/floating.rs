@@ -8,8 +8,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::SendError;
-use sbc_core::net::{ConnId, Transport};
+use sbc_contract::SendError;
+use sbc_contract::net::{ConnId, Transport};
 
 use super::{Conn, Tcp};
 use crate::telemetry::shard_stats::ShardStats;

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use hashbrown::HashMap;
-use sbc_core::net::{ConnId, DomainId, Flow, Interface, InterfaceId, Target, Transport};
+use sbc_contract::net::{ConnId, DomainId, Flow, Interface, InterfaceId, Target, Transport};
 
 /// The end that opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,9 +61,9 @@ impl ConnIndex {
 #[cfg(test)]
 mod tests {
 
-    use sbc_core::net::Listener;
+    use sbc_contract::net::Listener;
 
-    use sbc_core::fixtures;
+    use sbc_contract::fixtures;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_sockets::{Interest, Poller};
-use sbc_core::net::{Flow, InterfaceId, Transport};
+use sbc_contract::net::{Flow, InterfaceId, Transport};
 use socket2::Socket;
 
 use super::super::conn::{Beginning, Conn, Serves, accepting};

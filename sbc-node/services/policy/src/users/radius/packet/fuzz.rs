@@ -5,8 +5,8 @@
 //! `sbc-node/fuzz`. Not for use by the product.
 
 use md5::{Digest as _, Md5};
-use sbc_core::digest::Algorithm;
-use sbc_core::registrar::AskUser;
+use sbc_contract::digest::Algorithm;
+use sbc_contract::registrar::AskUser;
 
 use super::{Dialect, Fault, Form, HEADER, PACKET_MAX, RadiusReply, Request, hmac, read};
 
@@ -95,7 +95,7 @@ pub fn fuzz_radius(data: &[u8]) {
             Ok(RadiusReply::Challenge(challenge)) => {
                 assert_eq!(*code, 11);
                 for value in challenge.values() {
-                    assert!(sbc_core::digest::Challenge::parse(&value).is_ok(), "{value}");
+                    assert!(sbc_contract::digest::Challenge::parse(&value).is_ok(), "{value}");
                 }
             }
             Err(Fault::Code) => assert!(!matches!(code, 2 | 3 | 11)),

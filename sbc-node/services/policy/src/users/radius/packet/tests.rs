@@ -1,7 +1,7 @@
 //! Tests of RADIUS packets, also against those of other implementations.
 
 use proptest::prelude::*;
-use sbc_core::registrar::AskUser;
+use sbc_contract::registrar::AskUser;
 
 use super::fuzz::{answer, ask};
 use super::*;

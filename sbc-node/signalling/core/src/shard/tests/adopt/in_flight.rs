@@ -5,7 +5,7 @@ mod ends;
 use std::time::Duration;
 
 use crate::contract::{
-    AdoptMode, Command, EndedBy, HandOverRound, Input, ReplicatedCall, SendError,
+    AdoptMode, Command, EndedBy, HandOverRound, Input, ReplicatedCall, SendError, ShardCore,
 };
 use crate::net::{ConnId, Flow, Transport};
 use crate::routing::{DtmfMode, Transfers};

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::in_flight::*;
-use crate::contract::{AdoptMode, Command, GroupChange, HandOverRound, Input, SendError};
+use crate::contract::{
+    AdoptMode, Command, GroupChange, HandOverRound, Input, SendError, ShardCore,
+};
 use crate::net::{ConnId, Flow, Transport};
 use crate::shard::tests::basic::*;
 use crate::shard::tests::world::*;

@@ -4,7 +4,9 @@ use super::in_flight::{
     a_says, call_with, end_commit, hold_answer, hold_offer, settings, transfer,
 };
 use super::*;
-use crate::contract::{CallEnd, Command, ComponentOrder, GroupChange, MissedTime, WallClock};
+use crate::contract::{
+    CallEnd, Command, ComponentOrder, GroupChange, MissedTime, ShardCore, WallClock,
+};
 use crate::media::MediaId;
 
 /// The time of day at which each world begins.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::contract::ShardCore;
 use crate::routing::{RoutingConfig, Table, Transfers, TrunkConfig};
 
 /// A node that had the trunk `one`, which refuses transfers, and has run each of `later` since, a

@@ -7,6 +7,7 @@ use super::super::hoster::{acknowledge, last_status, received};
 use super::super::world::Who;
 use super::stage::Stage;
 use super::{Mode, State};
+use crate::contract::ShardCore;
 use crate::guard::{Ban, BanEvent, BanReason};
 use crate::net::Flow;
 

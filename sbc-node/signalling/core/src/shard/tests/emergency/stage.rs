@@ -10,9 +10,8 @@ use super::super::scripts::{self, Verdict, script};
 use super::super::world::*;
 use super::super::{user_directory, users};
 use super::{Mode, State};
-use crate::b2bua::Dial;
 use crate::consult::{Consulting, Decision};
-use crate::contract::{Command, Input, RegistrarConfig};
+use crate::contract::{Command, Dial, Input, RegistrarConfig, ShardCore};
 use crate::guard::{
     Algorithm, FraudProfile, Guard, GuardConfig, OverLimit, Overload, OverloadConfig, RateKey,
     RateLimit, Threshold,

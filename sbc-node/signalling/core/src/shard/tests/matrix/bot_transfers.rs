@@ -5,7 +5,7 @@ use super::super::hoster::*;
 use super::super::world::*;
 use super::Scenario;
 use super::stage::{BOT, NUMBER, Stage, settings};
-use crate::contract::CdrLeg;
+use crate::contract::{CdrLeg, ShardCore};
 use crate::sip::Message;
 use crate::user_id::UserId;
 

@@ -319,7 +319,7 @@ rows! {
 fn play_row(way: Scenario) {
     // Without a rule the row passes the gate in its way and reaches its target, so a refusal is the rule's.
     let plain = Stage::played(way, None);
-    let mut ways = plain.c.h.w.core.env.ways.iter();
+    let mut ways = plain.c.h.w.core.env.initiations.iter().flatten();
     assert!(
         ways.any(|it| Scenario::from(*it) == row(way).passes_as),
         "not played\n{}",

@@ -6,9 +6,8 @@ use super::super::hoster::*;
 use super::super::world::*;
 use super::Rule;
 use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
-use crate::b2bua::{Control, Dial};
 use crate::call_id::CallId;
-use crate::contract::{CdrLeg, ComponentOrder, RETURN_PATH_HEADER};
+use crate::contract::{CdrLeg, ComponentOrder, Control, Dial, RETURN_PATH_HEADER, ShardCore};
 use crate::media::Side;
 use crate::queues::{CallbackOrder, QueueOrder};
 use crate::registrar::UserSettings;
@@ -149,9 +148,10 @@ pub(super) fn service(s: &mut Stage) {
     }
 }
 
-pub(super) use {
-    service as group_fallback, service as member, service as offer, service as queue_fallback,
-};
+pub(super) use service as group_fallback;
+pub(super) use service as member;
+pub(super) use service as offer;
+pub(super) use service as queue_fallback;
 
 pub(super) fn transfer(s: &mut Stage) {
     let invite = talks(s);

@@ -10,9 +10,10 @@ use super::super::screening;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
 use super::{Rule, Scenario, row};
-use crate::b2bua::{CallState, CallSummary, LegSummary};
 use crate::consult::{Decision, Destination, Question, Reply};
-use crate::contract::{AdoptMode, Cdr, EndCause, EndedBy, Input};
+use crate::contract::{
+    AdoptMode, CallState, CallSummary, Cdr, EndCause, EndedBy, Input, LegSummary, ShardCore,
+};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::media::{AudioCodec, Latch, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId};

@@ -49,7 +49,7 @@ fn rfc3264_6_1_an_answer_without_an_offered_codec_fails_the_call() {
 fn a_call_ends_if_the_answer_to_our_own_offer_has_no_codec_of_it() {
     let mut w = World::new();
     set_up(&mut w, "", "");
-    assert_eq!(w.control(call_id(&w), &crate::b2bua::Control::Hold), Ok(()));
+    assert_eq!(w.control(call_id(&w), &crate::contract::Control::Hold), Ok(()));
     for (who, formats) in [(Who::A, "8"), (Who::B, "9")] {
         let invite = w.expect(who, "INVITE");
         w.answer(who, &invite, 200, "", &audio(who, formats, ""));

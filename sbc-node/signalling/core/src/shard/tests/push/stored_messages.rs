@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{PUSH, flow, pushed, register, settle, with_push};
 use crate::consult::WakeReason;
-use crate::contract::Input;
+use crate::contract::{Input, ShardCore};
 use crate::presence::{MessagePolicy, Policy, PresenceUpdate, Written};
 use crate::shard::tests::hoster::*;
 use crate::shard::tests::presence::says;

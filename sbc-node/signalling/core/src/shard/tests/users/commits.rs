@@ -1,7 +1,7 @@
 //! The 200 to a REGISTER waits for the commit of its bindings, and failed writes are repeated.
 
 use super::{register, settings};
-use crate::contract::{Command, Input};
+use crate::contract::{Command, Input, ShardCore};
 use crate::registrar::{AorState, ReplicatedBinding, contact_key};
 use crate::shard::tests::world::*;
 use crate::sip::HeaderName;

@@ -1,7 +1,7 @@
 //! A call ends by a BYE or a transfer while its node fails.
 
 use super::*;
-use crate::contract::{ComponentOrder, EndCause, GroupChange};
+use crate::contract::{ComponentOrder, EndCause, GroupChange, ShardCore};
 use crate::media::Side;
 
 fn version(message: &Message) -> u64 {

@@ -1,0 +1,91 @@
+//! The first call of a callback, and the check of its number. It is a click-to-dial (`dial.rs`) whose
+//! owner is the queue: an agent rings as for any offer, and the caller once the agent has answered.
+
+use std::sync::Arc;
+
+use super::clearance::{names_emergency, readdressed};
+use super::dial::{First, own_flow, own_invite};
+use super::invite::Opening;
+use crate::call::{CallKey, Initiation, Member, Owner, Redirections};
+use crate::consult::Decision;
+use crate::env::{Cx, GroupState, queue_plan};
+use crate::inbound::originator::Originator;
+use crate::inbound::permission::first_trunk;
+use crate::message::wire;
+use crate::net::Flow;
+use crate::presence::uri_of;
+use crate::queues::{CallbackOrder, QueueOutcome, QueueVisit};
+use crate::routing::{Plan, RejectCause, Trunk};
+use crate::script::Hook;
+use crate::sip::UriRef;
+use crate::user_id::UserId;
+
+/// Whether a queue may promise to call a number. Limits, fraud profiles, credit and the script decide
+/// only when it does. An emergency number would pass all of those.
+pub(crate) fn may_call_back(cx: &mut Cx<'_>, queue: &UserId, to: &str) -> bool {
+    let Some(trunk) = first_trunk(cx).cloned() else { return false };
+    let users = cx.env.config.registrar.as_ref().map(|config| &config.users);
+    let called = users.map_or(to, |users| users.main_address(users.resolve(to)));
+    if queue_plan(cx).is_some_and(|plan| plan.serves(called)) {
+        return false;
+    }
+    let by = Originator::of_owner(cx, Owner::new(None, trunk.clone(), Some(queue.clone())));
+    let uri = uri_of(to);
+    let invite = own_invite(cx, &trunk, &uri, &format!("<{}>", uri_of(queue.aor())));
+    let Some(invite) = invite.and_then(|it| readdressed(cx, &by, &it, &uri).ok()) else {
+        return false;
+    };
+    let Ok(target) = UriRef::parse(&uri) else { return false };
+    if names_emergency(cx, &by, &invite, target) {
+        return false;
+    }
+    let Ok(query) = by.query(cx, &invite) else { return false };
+    let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
+    match by.route(cx, Initiation::Callback, &query, &Decision::None) {
+        Ok(plan) => !plan.emergency,
+        Err(refuse) if refuse.cause == Some(RejectCause::NoRoute) => is_scripted,
+        // A trunk that is down or full now may take the call later.
+        Err(refuse) => refuse.status == 503 && refuse.cause != Some(RejectCause::Blocked),
+    }
+}
+
+/// The trunk and the flow for the call to an agent; `None` if this node makes no calls at the moment.
+pub(crate) fn way_to_agents(cx: &Cx<'_>) -> Option<(Arc<Trunk>, Flow)> {
+    let trunk = first_trunk(cx)?.clone();
+    let flow = own_flow(cx, &trunk)?;
+    let group = cx.listener(&wire::hop_of_flow(&flow))?.group;
+    let node = &cx.env.node;
+    if node.is_draining || node.lacks_majority() || node.groups.state(group) != GroupState::Here {
+        return None;
+    }
+    Some((trunk, flow))
+}
+
+/// The call to the agent, before it is in the table of calls.
+pub(crate) struct AgentCall(First);
+
+impl AgentCall {
+    /// `None` if this node makes no calls at the moment.
+    pub(crate) fn new(cx: &mut Cx<'_>, order: &CallbackOrder) -> Option<AgentCall> {
+        let (trunk, flow) = way_to_agents(cx)?;
+        let from = format!("\"Callback\" <{}>", uri_of(&order.to));
+        let invite = own_invite(cx, &trunk, &uri_of(&order.agent), &from)?;
+        let user =
+            Originator::of_owner(cx, Owner::new(None, trunk, Some(UserId::new(&*order.queue))));
+        let (aor, to) = (Box::from(&*order.queue), Box::from(&*order.to));
+        Some(AgentCall(First { user, flow, invite, plan: Plan::default(), aor, to }))
+    }
+
+    /// The call. It has no plan yet, because the agent passes the gate as for any offer.
+    pub(crate) fn open(self, cx: &mut Cx<'_>, key: CallKey, order: &CallbackOrder) -> Opening {
+        let owner = self.0.user.owner().clone();
+        let mut opening = self.0.open(cx, key);
+        let member = Member { ring: order.ring, is_together: false };
+        let uri = uri_of(&order.agent).into();
+        opening.setup.search.redirections =
+            Redirections::referred(Initiation::Offer, uri, owner, Some(member));
+        let (queue, agent) = (order.queue.clone(), Some(order.agent.clone()));
+        opening.facts.queued(QueueVisit { agent, ..QueueVisit::new(queue, QueueOutcome::Offer) });
+        opening
+    }
+}

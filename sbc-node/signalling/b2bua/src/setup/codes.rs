@@ -1,0 +1,183 @@
+//! Feature codes: calls by which a user changes its own settings, or its state as an agent. The SBC answers
+//! them itself and hangs up, so that the phone shows that the code was taken.
+
+use bytes::Bytes;
+
+use super::clearance;
+use super::forward::settings_of;
+use super::invite::{self, Accepted, CallService, NewCall};
+use crate::call::{Answered, Leg, Setup};
+use crate::contract::Event;
+use crate::dialog::Dialog;
+use crate::env::{Candidate, Cx, Refuse, queue_named, queue_plan, read_key};
+use crate::inbound::originator::Originator;
+use crate::media::StreamKind;
+use crate::message::{body, wire};
+use crate::queues::{Address, AgentChange};
+use crate::registrar::{AgentCode, AgentSwitch, UserSettings, Wish};
+use crate::routing::Permit;
+use crate::sdp::{Protocol, Sdp};
+use crate::sip::{HeaderName, Message};
+
+/// A feature code that a user has dialled.
+pub(super) enum Code {
+    Settings(Wish),
+    Agent(AgentSwitch, AgentCode),
+}
+
+pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
+    if !candidate.sender.trunk.config.users || candidate.emergency {
+        return None;
+    }
+    let codes = &cx.env.config.registrar.as_ref()?.policy.codes;
+    let dialled = candidate.named.request_uri().ok()?.user_decoded();
+    match codes.read_agent(&dialled) {
+        Some((switch, code)) => Some(Code::Agent(switch, code)),
+        None => codes.read(&dialled).map(Code::Settings),
+    }
+}
+
+/// Carries out a code. Returns the call that confirms it.
+pub(super) fn carry_out(
+    cx: &mut Cx<'_>,
+    candidate: Box<Candidate>,
+    code: &Code,
+    calls: usize,
+) -> Option<NewCall> {
+    let checked = invite::check(cx, &candidate, calls);
+    let done = checked.and_then(|()| match code {
+        Code::Settings(wish) => {
+            change(cx, &candidate.originator(), &candidate.request.message, wish)
+        }
+        Code::Agent(switch, code) => set_agent(cx, &candidate, *switch, code),
+    });
+    if let Err(refuse) = done {
+        return candidate.refused(cx, refuse);
+    }
+    let accepted = Accepted::unrouted(&candidate, Permit::none());
+    Some(NewCall { candidate, accepted, service: CallService::Confirm })
+}
+
+/// The caller, if it is an agent and its change can be written.
+fn agent_of(cx: &Cx<'_>, candidate: &Candidate) -> Result<Address, Refuse> {
+    let user = candidate.sender.owner(&candidate.named);
+    let agent = user
+        .as_ref()
+        .zip(cx.env.config.registrar.as_ref())
+        .and_then(|(user, config)| config.queues.agent(config.main_address(user)).cloned());
+    let agent = agent.ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
+    if cx.env.node.lacks_majority() { Err(Refuse::new(503, "")) } else { Ok(agent) }
+}
+
+fn set_agent(
+    cx: &mut Cx<'_>,
+    candidate: &Candidate,
+    switch: AgentSwitch,
+    code: &AgentCode,
+) -> Result<(), Refuse> {
+    let agent = agent_of(cx, candidate)?;
+    let plan = queue_plan(cx).ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
+    let own_queue =
+        |name: &str| queue_named(plan, &agent, name).filter(|_| switch == AgentSwitch::Login);
+    let (is_on, queue) = match code {
+        AgentCode::Set(is_on) => (*is_on, None),
+        AgentCode::Leave(name) => (
+            false,
+            Some(own_queue(name).ok_or_else(|| Refuse::new(403, "Not A Queue Of This Agent"))?),
+        ),
+        AgentCode::Key(name) => {
+            let domain = agent.rsplit_once('@').map_or("", |(_, domain)| domain);
+            match (read_key(plan, switch, name, domain), own_queue(name)) {
+                (Some((owner, queue)), _) if owner == agent => {
+                    (!cx.users.queues.is_on(&agent, switch, queue.as_ref()), queue)
+                }
+                (None, Some(queue)) => (true, Some(queue)),
+                (Some(_), _) | (None, None) => {
+                    return Err(Refuse::new(403, "Key Of Another Agent"));
+                }
+            }
+        }
+    };
+    let change = match switch {
+        AgentSwitch::Login => AgentChange { logged_in: Some(is_on), queue, paused: None },
+        AgentSwitch::Pause => AgentChange { paused: Some(is_on), ..AgentChange::default() },
+    };
+    cx.event(Event::Agent { agent, change });
+    Ok(())
+}
+
+/// The gate for every change of settings that a phone asks for. `request` has the code or the key.
+pub(crate) fn change(
+    cx: &mut Cx<'_>,
+    by: &Originator,
+    request: &Message,
+    wish: &Wish,
+) -> Result<(), Refuse> {
+    let user = by.user().ok_or_else(|| Refuse::new(403, ""))?;
+    let config = cx.env.config.clone();
+    let Some(registrar) = &config.registrar else { return Err(Refuse::new(404, "")) };
+    let aor = registrar.users.main_address(user.aor());
+    if *wish == Wish::Incomplete {
+        return Err(Refuse::new(484, ""));
+    }
+    if let Wish::Forward { to: Some(to), .. } = wish {
+        clearance::check_forwarding(cx, by, request, user, to)?;
+    }
+    let settings = settings_after(cx, aor, wish);
+    let full = |_| Refuse::new(503, "Too Many Settings");
+    registrar.settings.set(aor, Some(settings.clone())).map_err(full)?;
+    cx.event(Event::UserSettings { aor: aor.into(), settings: Box::new(settings) });
+    Ok(())
+}
+
+/// The settings that a user would have after a change.
+pub(crate) fn settings_after(cx: &Cx<'_>, aor: &str, wish: &Wish) -> UserSettings {
+    let entry = cx.env.config.registrar.as_ref().and_then(|config| config.users.owner(aor));
+    let configured = entry.and_then(|user| user.settings.clone()).unwrap_or_default();
+    settings_of(cx, aor).unwrap_or_default().after(wish, &configured)
+}
+
+impl Setup {
+    /// The 2xx for the caller of a feature code on leg `a`, and a leg B that leads to nobody.
+    pub(crate) fn confirmation(&self, cx: &Cx<'_>, a: &Leg) -> (Leg, Answered) {
+        let mut out = cx.response(&self.received, &self.flow, 200, "", Some(&a.dialog.local_tag));
+        wire::write_dialog(cx, &mut out, self.invite(), a);
+        out.header(HeaderName::Allow, wire::ALLOW);
+        let silence = silence(body::sdp(&self.received).as_ref(), a.sdp.session());
+        let ok = out.finish_with("application/sdp", silence.as_bytes());
+        let nobody = Dialog {
+            call_id: "".into(),
+            local_tag: "".into(),
+            remote_tag: "".into(),
+            ..Dialog::clone(&a.dialog)
+        };
+        let b = Leg { dialog: nobody.into(), user: None, ..a.clone() };
+        (b, Answered::own(ok, !self.offered))
+    }
+}
+
+/// An SDP without media: the answer to an offer, or an offer of our own.
+fn silence(offer: Option<&Bytes>, session: u64) -> String {
+    let mut text =
+        format!("v=0\r\no=- {session} 1 IN IP4 0.0.0.0\r\ns=-\r\nc=IN IP4 0.0.0.0\r\nt=0 0\r\n");
+    let Some(offer) = offer.and_then(|offer| Sdp::parse(offer).ok()) else {
+        text.push_str("m=audio 9 RTP/AVP 8 0\r\na=inactive\r\n");
+        return text;
+    };
+    for media in offer.media() {
+        let is_audio = media.kind() == StreamKind::Audio && media.protocol() == Protocol::Rtp;
+        let is_taken = is_audio && media.port() != 0;
+        let port = if is_taken { 9 } else { 0 };
+        let format = media.formats().next().unwrap_or("0");
+        let (kind, protocol) = (media.kind_str(), media.protocol_str());
+        text.push_str(&format!("m={kind} {port} {protocol} {format}\r\n"));
+        if is_taken {
+            let map = format!("rtpmap:{format} ");
+            for line in media.lines().iter().filter(|line| line.value().starts_with(&map)) {
+                text.push_str(&format!("a={}\r\n", line.value()));
+            }
+            text.push_str("a=inactive\r\n");
+        }
+    }
+    text
+}

@@ -1,8 +1,0 @@
-//! Requests that wait for an answer from another shard, node or system, and then go on.
-
-pub(crate) mod cancel;
-pub(crate) mod dialog_lookup;
-pub(crate) mod held;
-pub(crate) mod replaces;
-pub(crate) mod ringing;
-pub(crate) mod user_lookup;
