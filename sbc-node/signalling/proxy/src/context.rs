@@ -34,7 +34,7 @@ use crate::ids::Branch;
 use crate::net::{Destination, Flow, InterfaceId, SendError, Target, Transmit};
 use crate::routing::{Caller, Claimed, Claims, Plan, ProxyOptions};
 use crate::servers::Precedence;
-use crate::sip::{Builder, HeaderName, Lines, Message, Method, has_cookie};
+use crate::sip::{HeaderName, Lines, Message, Method, has_cookie};
 use crate::transaction::{ClientId, ClientRequest, Large, Quota, ServerId};
 
 /// A CANCEL for all targets is repeated for this many T1.
@@ -725,52 +725,6 @@ impl Context {
             self.search = Search::Closed;
             self.cancel_forks(cx, &reason_for_cancel(status));
         }
-    }
-
-    /// The sender has cancelled its INVITE (RFC 3261 §16.10), or is gone.
-    pub(super) fn cancel(&mut self, cx: &mut Cx<'_>, cancel: Option<&Message>) {
-        let mut why = Builder::lines();
-        if let Some(cancel) = cancel {
-            why.copy(cancel, HeaderName::Reason);
-        }
-        self.search = Search::Cancelled;
-        self.is_cancelled = true;
-        if self.forks.iter().all(|fork| fork.open_branch().is_none()) {
-            self.failures.add(Failure::Own(487), None);
-        }
-        self.cancel_forks(cx, &why.into_lines());
-        self.conclude(cx);
-    }
-
-    /// A response could not be sent. A datagram may do better next time (RFC 6026 §8.8).
-    pub(super) fn sender_unreachable(&mut self, cx: &mut Cx<'_>) {
-        if self.request.is(Method::Invite) && self.request.flow.transport.is_reliable() {
-            self.cancel(cx, None);
-        }
-    }
-
-    fn cancel_forks(&mut self, cx: &mut Cx<'_>, why: &Lines) {
-        for fork in &mut self.forks {
-            match fork.open_branch() {
-                Some(branch) => cx.txn.cancel(cx.now, branch.client, why.clone()),
-                None => fork.enter(cx, Stage::Ended),
-            }
-        }
-    }
-
-    /// Ends the context, and cancels its open branches. `cause` is the status for their Reason.
-    pub(super) fn close(&mut self, cx: &mut Cx<'_>, cause: Option<u16>) {
-        for fork in &mut self.forks {
-            if let Some(branch) = fork.open_branch() {
-                cx.txn.cancel(
-                    cx.now,
-                    branch.client,
-                    cause.map(reason_for_cancel).unwrap_or_default(),
-                );
-            }
-            fork.enter(cx, Stage::Ended);
-        }
-        self.search = Search::Over;
     }
 }
 

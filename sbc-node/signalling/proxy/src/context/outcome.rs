@@ -1,4 +1,5 @@
-//! The outcome of a request: its responses to the sender, its CDR, and the pings for a phone that it registers.
+//! The outcome of a request: its responses to the sender, the cancellation of its branches, its CDR, and the
+//! pings for a phone that it registers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +10,13 @@ use rand::Rng;
 use super::{Context, Manner, Search};
 use crate::contract::{AttemptCause, CdrAttempt, EndCause, EndedBy};
 use crate::cx::{Cx, Refusal};
-use crate::failure::{Failure, Verdict};
+use crate::failure::{Failure, Verdict, reason_for_cancel};
 use crate::fork::{OpenBranch, Stage};
 use crate::pings::PingTarget;
 use crate::request::Request;
 use crate::response::{granted, learn, lifetime, without_own_via};
 use crate::servers::Server;
-use crate::sip::{HeaderName, Message, Method};
+use crate::sip::{Builder, HeaderName, Lines, Message, Method};
 use crate::token::Credentials;
 use crate::transaction::ClientId;
 use crate::{contacts, records, redact};
@@ -214,5 +215,51 @@ impl Context {
         let hint = cx.txn.ids_ref().hints().of_call_id(call_id.as_bytes());
         let target = PingTarget { flow: *flow, hint, tag: cx.txn.ids().rng().next_u64() };
         cx.pings.registered(cx.now, target, registration, until, interval);
+    }
+
+    /// The sender has cancelled its INVITE (RFC 3261 §16.10), or is gone.
+    pub(crate) fn cancel(&mut self, cx: &mut Cx<'_>, cancel: Option<&Message>) {
+        let mut why = Builder::lines();
+        if let Some(cancel) = cancel {
+            why.copy(cancel, HeaderName::Reason);
+        }
+        self.search = Search::Cancelled;
+        self.is_cancelled = true;
+        if self.forks.iter().all(|fork| fork.open_branch().is_none()) {
+            self.failures.add(Failure::Own(487), None);
+        }
+        self.cancel_forks(cx, &why.into_lines());
+        self.conclude(cx);
+    }
+
+    /// A response could not be sent. A datagram may do better next time (RFC 6026 §8.8).
+    pub(crate) fn sender_unreachable(&mut self, cx: &mut Cx<'_>) {
+        if self.request.is(Method::Invite) && self.request.flow.transport.is_reliable() {
+            self.cancel(cx, None);
+        }
+    }
+
+    pub(super) fn cancel_forks(&mut self, cx: &mut Cx<'_>, why: &Lines) {
+        for fork in &mut self.forks {
+            match fork.open_branch() {
+                Some(branch) => cx.txn.cancel(cx.now, branch.client, why.clone()),
+                None => fork.enter(cx, Stage::Ended),
+            }
+        }
+    }
+
+    /// Ends the context, and cancels its open branches. `cause` is the status for their Reason.
+    pub(crate) fn close(&mut self, cx: &mut Cx<'_>, cause: Option<u16>) {
+        for fork in &mut self.forks {
+            if let Some(branch) = fork.open_branch() {
+                cx.txn.cancel(
+                    cx.now,
+                    branch.client,
+                    cause.map(reason_for_cancel).unwrap_or_default(),
+                );
+            }
+            fork.enter(cx, Stage::Ended);
+        }
+        self.search = Search::Over;
     }
 }
