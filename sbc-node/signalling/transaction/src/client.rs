@@ -231,6 +231,7 @@ impl<O: Copy> TransactionLayer<O> {
         let ClientRequest { owner, branch, method, mut dest, mut data, timeout, large } = request;
         debug_assert!(method != Method::Ack && (method != Method::Cancel || self.is_proxy()));
         let mut udp = None;
+        // RFC 3261 §18.1.1: a large request goes by TCP. Its UDP form is kept in case that fails.
         if let Large::Tcp { sent_by } = &large
             && data.len() > UDP_LIMIT
             && let Some((to, switched)) = switch(&dest, &data, sent_by)
@@ -339,6 +340,8 @@ impl<O: Copy> TransactionLayer<O> {
         Some(self.clients.peek(*at)?.dest)
     }
 
+    /// Matches a response to its client transaction by branch and CSeq method (RFC 3261 §17.1.3). Of the
+    /// responses that match none, only a 2xx to one of our INVITEs is reported.
     pub(super) fn receive_response(&mut self, now: Instant, flow: Flow, message: Message) {
         self.known.note_response(now, &Server::at(&Destination::Flow(flow)));
         let (Ok(_), Ok(cseq)) = (message.via(), message.cseq()) else {
@@ -390,7 +393,8 @@ impl<O: Copy> TransactionLayer<O> {
                 }
             }
             Some(timer) => {
-                // A stall has cost a BYE its retransmissions, and nothing else would end the peer's call.
+                // If this timer is very late, the process has stalled and the BYE has missed its
+                // retransmissions. Timer F starts again, because nothing else would end the peer's call.
                 let TimerConfig { t2, f, .. } = self.config.timers;
                 let is_repeat = timer == ClientTimer::NonInvite(nict::Timer::E);
                 if is_repeat && client.method == Method::Bye && now > due_at + t2 {
@@ -403,6 +407,8 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Handles a send error: ignores it while errors are tolerated, sends a BYE again by a new connection, or
+    /// falls back from TCP to UDP. Otherwise the state machine gets a transport error.
     pub(super) fn client_send_failed(
         &mut self,
         now: Instant,
@@ -416,6 +422,7 @@ impl<O: Copy> TransactionLayer<O> {
         if !same_generation(generation, own) {
             return;
         }
+        // The error concerns the TCP copy of a large request that has already fallen back to UDP.
         let went_on = for_size && client.udp.is_none();
         if client.tolerated_errors > 0 && !went_on && !is_reliable(&client.dest) {
             client.tolerated_errors -= 1;
@@ -567,6 +574,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Runs one transition of the transaction's state machine, and performs its actions.
     fn step_client(&mut self, now: Instant, index: u32, cause: Cause) {
         let timers = &self.config.timers;
         let Some((_, client)) = self.clients.get(index) else { return };
@@ -620,6 +628,7 @@ impl<O: Copy> TransactionLayer<O> {
             return self.remove_client(index);
         }
         client.timers.settle(&mut self.wheel, Due::Client(index));
+        // RFC 3261 §9.1: a CANCEL that has waited for a provisional response may now be sent.
         if matches!(client.cancel, Cancel::Wanted(_))
             && matches!(client.machine, Machine::Invite(InviteClient::Proceeding))
         {
@@ -627,7 +636,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Inlined, so that the compiler knows which actions each figure has.
+    /// Performs one action of a state machine. Inlined, so that the compiler knows which actions each one has.
     #[inline(always)]
     fn perform_client_step(
         &mut self,
@@ -666,7 +675,9 @@ impl<O: Copy> TransactionLayer<O> {
             }
             Do::Deliver => {
                 // Always the last action for a response.
-                if let Some(message) = message.take().filter(|_| !silent) {
+                if let Some(message) = message.take()
+                    && !silent
+                {
                     self.emit(Event::Response { id, owner, message });
                 }
             }
@@ -676,7 +687,7 @@ impl<O: Copy> TransactionLayer<O> {
                 }
             }
             Do::InformTransportError => {
-                if let Some(error) = error.filter(|_| !silent) {
+                if !silent && let Some(error) = error {
                     self.emit(Event::ClientTransportError { id, owner, error });
                 }
             }
@@ -703,6 +714,7 @@ impl<O: Copy> TransactionLayer<O> {
         let dest = client.dest;
         let Ok(invite) = sip::parse(client.bytes.clone(), &sip::Limits::NONE) else { return };
         let data = sip::cancel(&invite, &why);
+        // Without a free transaction the CANCEL is still sent, but only once.
         if self.clients.is_full() || self.by_branch.contains_key(&(branch, true)) {
             self.transmit(dest, data);
         } else {

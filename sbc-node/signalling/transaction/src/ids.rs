@@ -88,6 +88,7 @@ impl HintKey {
         (self.token(&format!("veil {plain}")) == seal).then_some(plain)
     }
 
+    /// The key stream with which the Call-ID under this `seal` is XORed.
     fn mask(&self, seal: u64) -> impl Iterator<Item = u8> + '_ {
         (0u16..).flat_map(move |n| self.token(&format!("mask {seal:016x} {n}")).to_be_bytes())
     }
@@ -339,7 +340,7 @@ impl HintKey {
     /// has the bindings of the user at that domain.
     pub fn of_message_with(&self, message: &[u8], aliases: Option<&DomainAliases>) -> ShardHint {
         let (hint, call_id, to) = scan(message);
-        let user = to.filter(|_| message.starts_with(b"REGISTER "));
+        let user = if message.starts_with(b"REGISTER ") { to } else { None };
         let of_user = || Some(self.hash(aor_in(user?, aliases)?.as_bytes()));
         hint.or_else(of_user).unwrap_or_else(|| self.of_call_id(call_id))
     }
@@ -384,6 +385,8 @@ fn scan(message: &[u8]) -> (Option<ShardHint>, &[u8], Option<&[u8]>) {
     let mut call_id = None;
     let mut to = None;
     for begin in line_starts(message) {
+        // The first letters select the lines that may be Via, To or Call-ID, also in compact form. An empty
+        // line ends the headers.
         match message.get(begin..).unwrap_or_default() {
             [b'v' | b'V', ..] if response && !via_seen => {}
             [b't' | b'T', ..] if !response && to.is_none() => {}
@@ -460,14 +463,17 @@ fn eq(a: &[u8], b: &[u8]) -> bool {
     a.eq_ignore_ascii_case(b)
 }
 
+/// The shard hint in an identifier of our own form: exactly `N` lower-case hexadecimal digits.
 fn carried<const N: usize>(value: &[u8]) -> Option<ShardHint> {
     if value.len() != N {
         return None;
     }
     let (hint, random) = value.split_at_checked(8)?;
     let ours = random.iter().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    let hint = hex_value(hint).filter(|_| ours)?;
-    u32::try_from(hint).ok().map(ShardHint)
+    if !ours {
+        return None;
+    }
+    u32::try_from(hex_value(hint)?).ok().map(ShardHint)
 }
 
 /// Up to 16 lower-case hexadecimal digits.
@@ -488,6 +494,7 @@ fn hex_value(digits: &[u8]) -> Option<u64> {
         number = number << 4 | u64::from(value);
         seen |= value;
     }
+    // Any byte that is not a digit has left the bit `NO_DIGIT` in `seen`.
     (seen < NO_DIGIT).then_some(number)
 }
 

@@ -272,7 +272,9 @@ impl<O: Copy> TransactionLayer<O> {
         let Some(index) = self.servers.check(id.index, id.generation) else { return };
         let Some((generation, server)) = self.servers.get(index) else { return };
         let dest = Destination::Flow(flow);
-        (server.dest, server.fallback, server.source) = (dest, None, flow.remote);
+        server.dest = dest;
+        server.fallback = None;
+        server.source = flow.remote;
         if server.awaits_final() && !server.response.is_empty() {
             let response = server.response.clone();
             self.send(dest, response, seal_token(Side::Server, index, generation));
@@ -434,7 +436,10 @@ impl<O: Copy> TransactionLayer<O> {
         key: RequestKey,
         quota: Quota,
     ) -> Option<ServerId> {
-        let key = self.fingerprint(key, request).filter(|_| self.servers.has_room(quota))?;
+        if !self.servers.has_room(quota) {
+            return None;
+        }
+        let key = self.fingerprint(key, request)?;
         self.open_server(now, flow, request, key).map(|(id, _)| id)
     }
 
@@ -446,7 +451,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Starts a transaction. The `bool` says whether the request is a merged one.
+    /// Starts a transaction. The `bool` says whether it is a merged request (RFC 3261 §8.2.2.2).
     fn open_server(
         &mut self,
         now: Instant,
@@ -457,7 +462,7 @@ impl<O: Copy> TransactionLayer<O> {
         let route = self.reply_route(flow, &message.via().ok()?);
         let original = if self.is_proxy() { None } else { self.matcher.merged(message) };
         let merged = original.is_some_and(|print| self.originals.contains(&print));
-        let original = original.filter(|_| !merged);
+        let original = if merged { None } else { original };
         let timers = &self.config.timers;
         let server = |machine| Server {
             owner: None,
@@ -496,7 +501,7 @@ impl<O: Copy> TransactionLayer<O> {
         let key = self.matcher.server(&request).ok()?;
         let route = reply_route(&flow, &request.via().ok()?);
         let lost = flow.transport.is_reliable() && flow.conn.is_none();
-        let dest = route.fallback.filter(|_| lost).unwrap_or(route.dest);
+        let dest = if lost { route.fallback.unwrap_or(route.dest) } else { route.dest };
         let original = self.matcher.merged(&request);
         let original = original.filter(|print| !self.originals.contains(print));
         let (fresh, actions) = InviteServer::start(&self.config.timers);
@@ -517,7 +522,7 @@ impl<O: Copy> TransactionLayer<O> {
             original,
             machine: Machine::Invite(state),
             dest,
-            fallback: route.fallback.filter(|_| !lost).map(Box::new),
+            fallback: if lost { None } else { route.fallback.map(Box::new) },
             source: flow.remote,
             request: (!answered).then_some(request),
             response: provisional,
@@ -627,6 +632,7 @@ impl<O: Copy> TransactionLayer<O> {
         if !same_generation(generation, own) {
             return;
         }
+        // RFC 3261 §18.2.2: if the request's connection is gone, the response uses a new one.
         if let Some(dest) = server.fallback.take() {
             server.expects_copies |= is_reliable(&server.dest);
             server.dest = *dest;
@@ -644,7 +650,7 @@ impl<O: Copy> TransactionLayer<O> {
         let timers = &self.config.timers;
         let Some((_, server)) = self.servers.get(index) else { return };
         let reliable = is_reliable(&server.dest);
-        // Timers I and J keep a transaction that has ended for the repetitions of its request.
+        // Timers I and J absorb retransmissions, so they also run over a connection if copies are expected.
         let is_sent_once = reliable && !server.expects_copies;
         match server.machine {
             Machine::Invite(state) => {
@@ -681,7 +687,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Inlined, so that the compiler knows which actions each figure has.
+    /// Performs one action of a state machine. Inlined, so that the compiler knows which actions each one has.
     #[inline(always)]
     fn perform_server_step(&mut self, now: Instant, index: u32, step: Do, context: &mut Context) {
         let Some((generation, server)) = self.servers.get(index) else { return };
@@ -702,7 +708,8 @@ impl<O: Copy> TransactionLayer<O> {
                 server.response = std::mem::take(&mut context.response);
                 server.is_muted &= server.repeats_failure();
                 if !server.is_muted {
-                    let (dest, response) = (server.dest, server.response.clone());
+                    let dest = server.dest;
+                    let response = server.response.clone();
                     self.send(dest, response, token);
                 }
             }
@@ -714,7 +721,8 @@ impl<O: Copy> TransactionLayer<O> {
             }
             Do::ResendResponse => {
                 server.is_muted = false;
-                let (dest, response) = (server.dest, server.response.clone());
+                let dest = server.dest;
+                let response = server.response.clone();
                 self.send(dest, response, token);
             }
             Do::DeliverAck => {

@@ -74,8 +74,8 @@ pub fn request(id: TransactionId) -> Vec<u8> {
 /// The transaction that a success or error response answers; `None` if it is not a complete
 /// response.
 pub fn response(data: &[u8]) -> Option<TransactionId> {
-    let message = Message::parse(data).filter(|_| is_response(data))?;
-    Some(message.transaction)
+    let message = Message::parse(data)?;
+    if is_response(data) { Some(message.transaction) } else { None }
 }
 
 #[cfg(test)]

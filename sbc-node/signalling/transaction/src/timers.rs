@@ -54,7 +54,7 @@ impl<T: Copy> Timers<T> {
         // If both are due, the one that ends the state goes first, so that nothing is sent in vain.
         let place = usize::from(self.at[1] <= self.at[0]);
         let due = std::mem::replace(self.at.get_mut(place)?, NEVER) != NEVER;
-        self.what.get(place).copied().flatten().filter(|_| due)
+        if due { *self.what.get(place)? } else { None }
     }
 
     /// Updates the wheel's entry; call it once after all starts and stops of a step.
