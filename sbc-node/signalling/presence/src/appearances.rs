@@ -23,7 +23,7 @@ pub fn appearance_in(message: &Message) -> Option<CallInfo<'_>> {
     entries.find(CallInfo::is_appearance)
 }
 
-/// The line key that a message names. One beyond all keys stays so.
+/// The appearance index in a message's Call-Info. A number above 255 becomes 255, so it stays out of range.
 pub fn index_in(message: &Message) -> Option<u8> {
     Some(u8::try_from(appearance_in(message)?.appearance_index()?).unwrap_or(u8::MAX))
 }
@@ -40,7 +40,8 @@ pub fn without_shared_line() -> PresenceReply {
     PresenceReply::new(489, "").with(HeaderName::AllowEvents, events.join(", "))
 }
 
-/// The lifetime of a seizure. The minimum of other subscriptions would keep a key from the other phones.
+/// The lifetime of a `line-seize` subscription. The usual minimum does not apply, because it would block the
+/// appearance for the other phones too long.
 pub(super) fn seizure_s(wished: Option<u32>) -> u32 {
     let max = u32::try_from(SEIZURE.as_secs()).unwrap_or(u32::MAX);
     wished.unwrap_or(max).min(max)
@@ -50,6 +51,7 @@ pub(super) fn seized_index(package: Package, subscribe: &Message) -> u8 {
     if package == Package::LineSeize { index_in(subscribe).unwrap_or(0) } else { 0 }
 }
 
+/// The `call-info` state of a shared line: an entry for each appearance in use, and `*` for the idle rest.
 pub(super) fn lights(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let line = subject.watcher.map_or("", |watcher| &watcher.aor);
     let view = &subject.view;
@@ -58,6 +60,7 @@ pub(super) fn lights(presence: &Presence, subject: &Subject<'_>) -> Composed {
     in_header(entries.join(","))
 }
 
+/// The Call-Info entry for one appearance: its index, its state, and the other party if known.
 fn light(view: &View<'_>, appearance: &Appearance) -> String {
     let Appearance { index, state, party, .. } = appearance;
     let mut entry = format!("{};appearance-state={}", call_info(&view.name, index), state.as_str());
@@ -107,7 +110,8 @@ impl Presence {
         Holder(self.outside.hints.token(&format!("seizure {call_id} {phones_tag} {index}")))
     }
 
-    /// Phones behind two NATs may have the same Contact, and its parameters differ from request to request.
+    /// Identifies a phone by its source address and the host, port and GRUU of its Contact. The Contact alone
+    /// is not enough: phones behind two NATs may share it, and its other parameters change between requests.
     pub fn phone_id(&self, source: IpAddr, contact: &str) -> PhoneId {
         let place = UriRef::parse(contact).ok().map(|uri| {
             // The GRUUs of a user differ only in `gr`, or in the user part (RFC 5627 §3.1).
@@ -136,7 +140,8 @@ impl Presence {
         self.changed(now, line, Package::CallInfo);
     }
 
-    /// Ends this node's subscriptions to names that are no line's any more, so that their phones subscribe again.
+    /// Ends this node's shared-line subscriptions to addresses that are no longer shared lines, so that their
+    /// phones subscribe again.
     pub fn keep_lines(&mut self, now: Instant, is_line: impl Fn(&str) -> bool) {
         let all = self.resources.values().flat_map(|resource| &resource.watchers).copied();
         let is_stale = |it: &Watcher| {
@@ -157,7 +162,8 @@ impl Presence {
         Some(self.holder_of_seizure(&dialog.call_id, &dialog.remote_tag, watcher.seized_index))
     }
 
-    /// A subscription has got a new lifetime. That of a seizure whose key has another holder ends instead.
+    /// Reports the refresh of a `line-seize` subscription to the switchboard, or ends the subscription if
+    /// another phone holds its appearance by now.
     pub(super) fn renew_seizure(&mut self, index: u32) {
         let Some(watcher) = self.watchers.get(index) else { return };
         let Some(holder) = self.seizure_of(watcher) else { return };

@@ -75,6 +75,7 @@ impl Rulebook {
     }
 }
 
+/// The `user@host` in a From value, as rules name a watcher.
 fn address_in(from: &str) -> Option<String> {
     let uri = NameAddr::from_value(from).ok()?.uri().ok()?;
     // Only a `;` that is not escaped begins parameters. Otherwise the JID `10;x` would be the user 10.
@@ -96,9 +97,14 @@ impl Presence {
         let is_self = watcher.is_user && *watcher.name == *user;
         // A ring group or a queue cannot store rules.
         let is_service = book.users.owner_key(user).is_some_and(|key| book.users.is_service(key));
-        let Some(default) = self.policy.without_rules.filter(|_| !is_self && !is_service) else {
+        if is_self || is_service {
+            return (Handling::Allow, Permissions::ALL);
+        }
+        // `without_rules` is `None` if presence rules are turned off.
+        let Some(default) = self.policy.without_rules else {
             return (Handling::Allow, Permissions::ALL);
         };
+        // Until the node has read the users' rules, every watcher is pending.
         let Some(all) = &book.rules else { return (Handling::Confirm, Permissions::default()) };
         // The document is under the address that was the user's first when it was stored.
         let further = book.users.owner(user).into_iter().flat_map(|owner| &owner.aors);
@@ -157,6 +163,7 @@ impl Presence {
         Composed { body: disclosed.unwrap_or_default(), notified, withheld, ..full }
     }
 
+    /// Stores the new rules and personal lists of users, and notifies the watchers whom they affect.
     pub(super) fn rules_changed(&mut self, now: Instant, changes: &RuleChanges) {
         self.personal_lists_changed(now, &changes.lists, changes.are_all);
         if changes.are_all {
@@ -179,6 +186,7 @@ impl Presence {
                 None => self.judge_again(now, user),
             }
         }
+        // A watched list shows its members' presence, so their rules affect it too.
         let changed: HashSet<&str> =
             changes.users.iter().map(|(user, _)| users.main_address(user)).collect();
         let is_changed = |member: &str| changed.contains(users.main_address(users.resolve(member)));

@@ -82,10 +82,11 @@ impl Presence {
     /// Replicates the calls of a user, if another node serves a subscription to the user.
     pub(super) fn share_calls(&mut self, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
-        let watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at));
-        let wanted = watchers.into_iter().any(|w| !w.here && w.package.properties().shows_calls);
+        let mut watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at));
+        let wanted = watchers.any(|w| !w.here && w.package.properties().shows_calls);
         let calls = if wanted { resource.calls.own.clone() } else { Vec::new() };
         let stored = !calls.is_empty();
+        // An empty list deletes the row, so it is written only if a row exists.
         if std::mem::replace(&mut resource.calls.stored, stored) || stored {
             self.store(aor, Value::Calls(calls), Some(ROW_TTL));
         }

@@ -63,6 +63,8 @@ impl UserCall {
     }
 }
 
+/// The BLF document for a watcher: the user's current calls, and as `terminated` the calls that were in the
+/// watcher's last NOTIFY and have ended since.
 pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
     let Subject { resource, view, version, .. } = subject;
     let do_not_disturb = resource.do_not_disturb.then(UserCall::do_not_disturb);

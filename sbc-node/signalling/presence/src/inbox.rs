@@ -117,15 +117,14 @@ impl Presence {
         if bytes <= policy.bytes {
             self.make_room(&aor, bytes);
         }
-        let refusal = match () {
-            () if bytes > policy.bytes => Some((413, "")),
-            () if !self.fits_in_inbox(&aor, bytes) => {
-                Some((480, "Too Many Messages Wait For This User"))
-            }
-            () if self.kept_bytes + bytes > policy.bytes_in_all => {
-                Some((480, "Too Many Messages Wait"))
-            }
-            () => None,
+        let refusal = if bytes > policy.bytes {
+            Some((413, ""))
+        } else if !self.fits_in_inbox(&aor, bytes) {
+            Some((480, "Too Many Messages Wait For This User"))
+        } else if self.kept_bytes + bytes > policy.bytes_in_all {
+            Some((480, "Too Many Messages Wait"))
+        } else {
+            None
         };
         if let Some((status, reason)) = refusal {
             self.stats.messages_refused += 1;
@@ -253,6 +252,7 @@ impl Presence {
                 return false;
             }
         }
+        // This phone is done with the message. Replicate which phones still lack it, or else delete it.
         let now_ms = self.unix_ms(now);
         let inbox = self.resources.get_mut(&**aor).map(|resource| &mut resource.inbox);
         let found = inbox.and_then(|inbox| inbox.waiting.iter_mut().find(|waits| waits.id == id));
@@ -366,7 +366,9 @@ impl Presence {
         self.take_out(aor, |waits| waits.id == id);
         if let Some(mut kept) = held {
             // Two nodes may have delivered the message to different phones at the same time.
-            if let Some(lacking) = lacking.filter(|_| kept.is_seen) {
+            if kept.is_seen
+                && let Some(lacking) = lacking
+            {
                 kept.awaited.retain(|phone| lacking.contains(phone));
             }
             let until = self.instant(kept.until_ms);

@@ -85,6 +85,8 @@ impl Resource {
                 None => Ok(document.clone()),
             };
             let mut print = fingerprint(&state);
+            // A changed member is listed while the NOTIFY has room. Otherwise it keeps its old fingerprint, so
+            // that the next NOTIFY carries it.
             if before != Some(print) && room > 0 {
                 room = room.saturating_sub(state.as_ref().map_or(0, Bytes::len));
                 listed.push((name, state));
@@ -113,7 +115,8 @@ impl Resource {
     }
 }
 
-/// Writes the media type and body with these members and their documents.
+/// Writes a `multipart/related` body (RFC 4662 §5): the RLMI list first, then the document of each active
+/// member, linked by `cid`. Returns the media type and the body.
 fn write(watcher: &Watcher, is_full: bool, members: &[(&str, MemberState)]) -> (Box<str>, Bytes) {
     let mut list = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<list");
     xml::attribute(&mut list, "xmlns", "urn:ietf:params:xml:ns:rlmi");
@@ -211,7 +214,8 @@ impl Presence {
     fn begin_list_again(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index).filter(|w| w.here) else { return };
         watcher.notified = None;
-        let (aor, package) = (watcher.aor.clone(), watcher.package);
+        let aor = watcher.aor.clone();
+        let package = watcher.package;
         self.begin_list(now, &aor, package);
         self.pause(index, now + FIRST);
     }

@@ -84,6 +84,7 @@ impl Presence {
     /// Sends a NOTIFY if the watcher has not seen the present state.
     fn notify(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index) else { return };
+        // Only one NOTIFY is outstanding at a time. The change follows after its response.
         if let Some(underway) = &mut watcher.underway {
             underway.has_changed = true;
             return;
@@ -96,7 +97,8 @@ impl Presence {
         let now_ms = self.unix_ms(now);
         let Some(watcher) = self.watchers.get_mut(index) else { return };
         if composed.body.len() > DATAGRAM_BODY_MAX && !watcher.way.flow.transport.is_reliable() {
-            let (aor, bytes) = (&*watcher.aor, composed.body.len());
+            let aor = &*watcher.aor;
+            let bytes = composed.body.len();
             tracing::warn!(aor, bytes, "a NOTIFY is too large for UDP: its subscription ends");
             watcher.ends.get_or_insert(EndReason::TooLarge);
             composed.body = Bytes::new();
@@ -166,6 +168,8 @@ impl Presence {
         if underway.is_last {
             return self.remove(index);
         }
+        // Only an accepted NOTIFY counts for pacing. Below, `notified = None` makes the next NOTIFY carry the
+        // full state.
         if !matches!(outcome, NotifyResult::Answered(..300)) {
             watcher.sent_ms = 0;
         }

@@ -57,6 +57,7 @@ impl Presence {
         answer
     }
 
+    /// Creates, refreshes, modifies or removes a publication (RFC 3903 §6), and notifies the watchers.
     fn published(&mut self, now: Instant, ask: &Ask, salt: u64) -> PresenceReply {
         let message = &ask.message;
         let aor = self.name_of(&ask.aor);
@@ -64,6 +65,7 @@ impl Presence {
         self.delete_publications(&aor, |publication| publication.is_suspended);
         self.tidy(&aor);
         let known = self.resources.get(&*aor).map_or(&[][..], |r| &r.publications);
+        // SIP-If-Match names an existing publication by its entity tag. Without it, the publication is new.
         let at = match message.header(HeaderName::SipIfMatch) {
             None => None,
             Some(wanted) => match known.iter().position(|p| p.etag() == wanted.trim()) {
@@ -75,6 +77,7 @@ impl Presence {
             Ok(seconds) => seconds,
             Err(answer) => return answer,
         };
+        // A PUBLISH without a body only refreshes or removes a publication.
         let document = match (message.body().is_empty(), at) {
             (true, None) => {
                 return PresenceReply::new(400, "Bad Request: no document and no SIP-If-Match");
@@ -111,6 +114,7 @@ impl Presence {
         }
         let etag = publication.etag();
         let is_new = at.is_none();
+        // `Expires: 0` removes the publication, which was already taken out of the list above.
         match seconds {
             0 if is_new => {}
             0 => {
@@ -212,7 +216,7 @@ impl Presence {
         publications.retain(|publication| *publication.id != *id);
         self.stats.publications -= u64::try_from(before - publications.len()).unwrap_or(0);
         let full = publications.len() >= self.policy.publications_max;
-        if let Some(held) = held.filter(|_| !full) {
+        if !full && let Some(held) = held {
             let until = self.instant(held.until_ms);
             let HeldDocument { revision, document, password, published_ms, .. } = *held;
             let is_suspended = self.is_publisher_revoked(aor, password);

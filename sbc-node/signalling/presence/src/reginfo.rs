@@ -128,6 +128,7 @@ fn is_news(presence: &Presence, watcher: &Watcher, ended: &Ended) -> bool {
     }
 }
 
+/// The `reg` document for a watcher: the active contacts, and those whose end it has not been told yet.
 pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let Subject { version, watcher, now, .. } = subject;
     let contacts = watcher.and_then(|watcher| presence.contacts.get(&watcher.aor));
@@ -298,6 +299,8 @@ impl Presence {
             return;
         }
         let Some(contacts) = self.contacts.get_mut(aor) else { return };
+        // A subscribed server drops a contact at the expiry that it last saw. So a refresh is reported shortly
+        // before that time, and not at each REGISTER.
         for contact in contacts.active.iter_mut().filter(|it| it.until > it.known_until + ROUNDING)
         {
             match contact.known_until.checked_sub(RENEWED_AHEAD) {

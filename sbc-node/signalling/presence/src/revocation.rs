@@ -30,6 +30,8 @@ impl Presence {
         self.review_publications(now, changed);
     }
 
+    /// Ends the subscriptions whose password is revoked, and resumes suspended ones whose password is now
+    /// valid.
     fn review_subscriptions(&mut self, now: Instant, changed: &HashSet<&str>) {
         let affected: BTreeSet<u32> =
             changed.iter().flat_map(|aor| self.watchers.of_subscriber(aor)).collect();

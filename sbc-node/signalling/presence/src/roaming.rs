@@ -40,7 +40,7 @@ impl Whereabouts {
         if watcher.dialog.has_routes() {
             return None;
         }
-        // A route that works gives way only to a REGISTER that is newer than it.
+        // A working route is replaced only by the flow of the REGISTER that caused this announcement.
         let has_arrived =
             |phone: &Phone| self.arrival.as_ref().is_some_and(|a| a.flow == phone.flow);
         let candidates = self.phones.iter().filter(|phone| {
@@ -51,6 +51,8 @@ impl Whereabouts {
         let is_abandoned = is_lost || !self.phones.iter().any(|phone| watcher.is_of(phone));
         let replaced = self.arrival.as_ref().and_then(|arrival| arrival.replaces);
         let target = watcher.dialog.target();
+        // Find the same device among the user's phones: by the flow that its REGISTER replaces, or by its
+        // Contact.
         let is_device = |phone: &&Phone| {
             if has_arrived(phone) && replaced == Some(flow.remote) {
                 return true;

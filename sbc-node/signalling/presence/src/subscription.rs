@@ -54,7 +54,8 @@ impl Presence {
         if is_to_user && self.blocks(&ask.aor, ask.sender.as_deref(), &dialog.remote) {
             return PresenceReply::new(403, "");
         }
-        // A phone needs its seizure for a dial tone, and the keys of its line bound those that were granted.
+        // A phone gives no dial tone without its `line-seize` subscription, so only the size of the table
+        // limits it. The number of appearances already bounds how many are granted.
         let has_room = if package == Package::LineSeize && seconds > 0 {
             self.watchers.len() < self.policy.subscriptions_max
         } else {
@@ -141,6 +142,7 @@ impl Presence {
             // The subscriber wants the present state only.
             self.end(index, EndReason::Timeout);
         } else {
+            // The replicated row contains the lifetime, so a new lifetime needs a new write.
             if let Some(watcher) = self.watchers.get_mut(index)
                 && std::mem::replace(&mut watcher.lifetime_s, seconds) != seconds
             {

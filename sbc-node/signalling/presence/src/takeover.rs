@@ -28,8 +28,9 @@ const STEP: u32 = 100_000;
 const CSEQ_MAX: u32 = 1 << 30;
 
 impl Watcher {
-    /// Whether this node has taken the subscription over since `row` was written, and keeps it. One that
-    /// it has inherited and not announced yet goes to a later heir.
+    /// Whether this node keeps serving the subscription although another node's `row` has arrived. A takeover
+    /// adds [`STEP`] to the version, so a large lead shows that ours came after that row. If we have neither
+    /// written the row nor found the phone since, we keep it only as the successor (`is_heir`).
     fn outranks(&self, row: &HeldWatcher, is_heir: bool) -> bool {
         let has_taken_over = self.here && self.version.saturating_sub(row.version) > STEP / 2;
         let has_phone = self.stored_until_ms > 0 || self.reachability == Reachability::Moved;
@@ -125,7 +126,8 @@ impl Presence {
             0 => watcher.until_ms,
             seconds => watcher.until_ms.min(now_ms + u64::from(seconds) * 1_000),
         };
-        let (aor, package) = (watcher.aor.clone(), watcher.package);
+        let aor = watcher.aor.clone();
+        let package = watcher.package;
         self.stats.subscriptions += 1;
         self.stats.subscriptions_adopted += 1;
         self.expire_at(index, self.instant(until_ms));
@@ -158,6 +160,8 @@ impl Presence {
         }
         let aor = self.name_of(aor);
         let Some(index) = self.insert(&aor, &held, false) else { return };
+        // A subscription without a connection can be served from here at once. If its password is unknown here,
+        // it is suspended instead.
         let inherits = orphan && held.way.flow.conn.is_none();
         if inherits && !self.watchers.get(index).is_some_and(|watcher| self.is_revoked(watcher)) {
             return self.inherit(now, index);
