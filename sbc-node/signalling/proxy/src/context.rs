@@ -111,6 +111,8 @@ impl Context {
         self.search == Search::Over
     }
 
+    /// Starts to process the request: chooses between stateful and stateless forwarding, begins the CDR of a
+    /// call, and goes on to `admit`.
     pub(super) fn begin(&mut self, cx: &mut Cx<'_>) {
         let Request { message, flow, options, .. } = &self.request;
         if !follows_invite(message) {
@@ -120,6 +122,8 @@ impl Context {
                 return;
             }
         } else if self.request.breadth.is_some() {
+            // A routed ACK or CANCEL that matches no transaction goes to all targets of its INVITE. The proxy
+            // answers the sender's CANCEL itself.
             self.manner = Manner::Broadcast;
             if self.request.is(Method::Cancel) && self.request.branches.is_none() {
                 cx.recent.note_settled(short_print(cx.directory.signer.request_print(message)));
@@ -203,13 +207,14 @@ impl Context {
         self.conclude(cx);
     }
 
+    /// Sends the request to the one party that its Route token, or a cell, has named. No route is involved.
     fn reach_party(&mut self, cx: &mut Cx<'_>, party: Party) {
         let Request { message, routes, .. } = &self.request;
         let trunk = cx.directory.trunk(party.trunk).cloned();
         let mut fork = Fork::new(trunk, party.trunk, party.reach);
         if let Some(flow) = cx.directory.flow(&party.flow) {
             let flow = front::current_flow(cx, flow, fork.trunk.as_deref(), message);
-            let uri = routes.next_uri(message).filter(|_| !self.request.is_addressed);
+            let uri = if self.request.is_addressed { None } else { routes.next_uri(message) };
             let name = self.request.peer_name.as_deref();
             fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri, name);
         }
@@ -252,7 +257,8 @@ impl Context {
         if trunk.is_enabled() || is_exempt { Ok(()) } else { Err(503) }
     }
 
-    /// The forks divide the breadth, so that all proxies together never have more branches (RFC 5393 §5.3.3).
+    /// Forks to all targets in parallel. They divide Max-Breadth among them, so that all proxies together never
+    /// have more branches than that (RFC 5393 §5.3.3).
     fn fork_at_once(&mut self, cx: &mut Cx<'_>, breadth: u32) {
         let count = self.targets.plan().map_or(0, |plan| plan.targets.len());
         let count = u32::try_from(count).unwrap_or(u32::MAX);
@@ -317,6 +323,7 @@ impl Context {
         self.advance(cx, at, None);
     }
 
+    /// The cluster has answered a request for capacity. Repeats the step that waited for it.
     pub(super) fn capacity_answered(&mut self, cx: &mut Cx<'_>, at: usize) {
         if self.search == Search::Admitting {
             return self.admit(cx);
@@ -325,7 +332,8 @@ impl Context {
         self.conclude(cx);
     }
 
-    /// Takes the next usable way of a fork. `failure` is that of the way before.
+    /// Tries the fork's remaining next hops in order, until the request is sent or a name must be resolved.
+    /// Ends the fork if none is left. `failure` is the result of the previous next hop.
     fn advance(&mut self, cx: &mut Cx<'_>, at: usize, mut failure: Option<Failure>) {
         while let Some(fork) = self.forks.get_mut(at)
             && !fork.ways.is_empty()
@@ -347,6 +355,7 @@ impl Context {
         self.end(cx, at, failure.unwrap_or(Failure::Own(500)), false);
     }
 
+    /// Puts the addresses from a DNS answer ahead of the fork's other next hops, and tries the first.
     pub(super) fn resolved(&mut self, cx: &mut Cx<'_>, at: usize, targets: &[Target]) {
         let needs = self.needs(cx);
         let Some(fork) = self.forks.get_mut(at) else { return };
@@ -386,6 +395,8 @@ impl Context {
         let call_id = message.header(HeaderName::CallId).unwrap_or("");
         let hint = cx.txn.ids_ref().hints().of_call_id(call_id.as_bytes());
         let print = directory.signer.request_print(message);
+        // The branch is computed from the request and the target, so a retransmission, a CANCEL or the ACK of a
+        // failure gets the same one on any node (RFC 3261 §16.11).
         let branch = Branch::derived(hint, directory.signer.branch(print, fork.mark, &target));
         if !self.request.goes_by(branch) {
             return Ok(());
@@ -416,6 +427,7 @@ impl Context {
                 self.manner =
                     if self.forks.len() > 1 { Manner::Scattered } else { Manner::Stateless };
             }
+            // A stateless request needs a transaction after all if either side uses a connection.
             Manner::Stateless if !is_datagram && !follows_invite(message) => {
                 if !self.keep_state(cx) {
                     return Ok(());
@@ -445,8 +457,9 @@ impl Context {
         Ok(())
     }
 
-    /// The other branches of a routed INVITE, for a node that inherits it. That node would neither reach a
-    /// caller with a connection, nor match the CANCEL of an RFC 2543 peer.
+    /// What our Via must record about the other branches of a routed INVITE, for a node that inherits the call.
+    /// `None` for a single branch. Also `None` if that node could not serve the caller: it would neither reach
+    /// a caller on a connection, nor match the CANCEL of an RFC 2543 peer.
     fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket, print: u64) -> Option<Siblings> {
         let Request { message, flow, options, breadth, .. } = &self.request;
         if fork.hop.is_none() || options.stateless || !self.request.is(Method::Invite) {
@@ -563,6 +576,8 @@ impl Context {
         self.forks.get(at)?.open_branch().filter(|branch| branch.client == client)
     }
 
+    /// Records the progress of a branch, restarts its timer, and forwards a provisional response above 100 to
+    /// an INVITE.
     fn provisional(
         &mut self,
         cx: &mut Cx<'_>,
@@ -610,14 +625,16 @@ impl Context {
         }
     }
 
-    /// RFC 3261 §16.8. The branch is cancelled as soon as it shows life, and its 2xx would still pass.
+    /// Abandons a branch without a final response (RFC 3261 §16.8). It is cancelled once it has sent a
+    /// provisional response, and a late 2xx is still forwarded.
     fn give_up(&mut self, cx: &mut Cx<'_>, at: usize, branch: &OpenBranch, failure: Failure) {
         let ends = [Destination::Flow(self.request.flow), branch.dest];
         let mut sockets = ends.iter().filter_map(|end| cx.directory.socket_to(end));
         if sockets.any(|socket| !cx.directory.is_here(socket)) {
             return self.leave(cx);
         }
-        // A cell that has only stood still finds the INVITE in its socket. The CANCEL must be there too.
+        // The cell may be stalled rather than dead. It will then read this INVITE from its socket buffer when
+        // it resumes, so the CANCEL is sent without waiting for a provisional response.
         if cx.directory.is_front() {
             cx.txn.withdraw(cx.now, branch.client);
         } else {
@@ -645,6 +662,8 @@ impl Context {
         self.search = Search::Over;
     }
 
+    /// Handles the failure of a branch: tries the target's next address if only this address is at fault (RFC
+    /// 3263 §4.3), and otherwise ends the fork.
     fn fail(&mut self, cx: &mut Cx<'_>, at: usize, branch: &OpenBranch, failure: Failure) {
         self.note_attempt(at, branch, Some(&failure));
         let Some(fork) = self.forks.get(at) else { return };
@@ -696,6 +715,7 @@ impl Context {
             && !self.failures.has_best(480);
         let goes_on =
             goes_on || (has_next_target && (is_silent_cell || is_wrong_cell || seeks_phones));
+        // The request was for a party that can be reached only by the flow that it opened.
         let is_flow = self.targets.plan().is_none()
             && !self.request.is_addressed
             && is_bound_to_flow(fork.reach, fork.trunk.as_deref());
@@ -722,6 +742,7 @@ impl Context {
             self.add_fork(cx, None);
             self.claim(cx, self.forks.len() - 1);
         } else if status >= 600 && self.search == Search::Open {
+            // RFC 3261 §16.7, step 5: a 6xx cancels the other branches, and no new one may begin.
             self.search = Search::Closed;
             self.cancel_forks(cx, &reason_for_cancel(status));
         }

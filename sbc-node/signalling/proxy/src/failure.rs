@@ -66,6 +66,7 @@ impl Failure {
             (Failure::Response(_), _) => 1,
             (Failure::Silent | Failure::Timeout | Failure::Unsent(_) | Failure::Own(_), _) => 2,
         };
+        // The remainder turns class 6 into 0, the best rank.
         (status / 100 % 6, within)
     }
 }

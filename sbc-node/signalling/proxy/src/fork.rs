@@ -124,13 +124,13 @@ impl Fork {
         let trunk = self.routed_trunk().map(|trunk| &trunk.config);
         let no_answer = trunk.and_then(|trunk| trunk.failover.no_answer);
         let may_go_on = has_next_target || !self.ways.is_empty();
-        // The last cell may be in a takeover, or only slow.
-        let no_answer = no_answer.filter(|_| may_go_on || !cx.directory.is_front());
+        // A front does not give up early on its last cell, which may be in a takeover or only slow.
+        let no_answer = if cx.directory.is_front() && !may_go_on { None } else { no_answer };
         if !is_invite {
             if branch.progress != Progress::None {
                 return None;
             }
-            if let Some(wait) = no_answer.filter(|_| may_go_on) {
+            if may_go_on && let Some(wait) = no_answer {
                 let least = if cx.directory.is_front() { CELL_TRYING } else { Duration::ZERO };
                 return Some(branch.sent_at + wait.max(least));
             }

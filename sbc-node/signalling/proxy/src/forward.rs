@@ -36,7 +36,8 @@ pub(super) struct Departure<'a> {
     pub(super) siblings: Option<Siblings>,
 }
 
-/// `None` if a reload has removed the listener that the request came to.
+/// Writes the request for one next hop: Request-URI and Route, then Record-Route or Path, our Via, and
+/// Max-Forwards. `None` if a reload has removed the listener at which the request arrived.
 pub(super) fn write(
     directory: &Directory,
     request: &Request,
@@ -61,6 +62,7 @@ pub(super) fn write(
         }
         Some(_) | None => {}
     }
+    // Our Via carries a signed token with the return path, so that any node can forward the responses.
     let reply = reply_route_to_source(&request.flow, &message.via().ok()?).dest;
     let host = directory.signer.host(departure.socket.flow_to(&departure.dest).remote.ip());
     let token = ViaToken {
@@ -133,6 +135,8 @@ fn address(
         }
         return;
     }
+    // A strict router precedes or follows us, so the whole Route is written again. A next hop without `lr` gets
+    // its URI as the Request-URI, and the target becomes the last Route value.
     let target = routes.target(message).map_or("", |uri| without_headers(&uri));
     let target = changed.as_deref().unwrap_or(target);
     edit.remove_first(HeaderName::Route, usize::MAX);
@@ -232,7 +236,8 @@ fn add_record_route(
     }
 }
 
-/// RFC 5626 §5.3.2.
+/// Whether the sender is directly connected, and asks by `ob` in its Contact to be reached over the same flow
+/// (RFC 5626 §5.3.2).
 fn asks_for_its_flow(request: &Message) -> bool {
     let has_ob = |line: &str| memchr::memmem::find(line.as_bytes(), b";ob").is_some();
     if !request.header(HeaderName::Contact).is_some_and(has_ob) || request.has_further_via() {
@@ -242,6 +247,7 @@ fn asks_for_its_flow(request: &Message) -> bool {
     contact.is_some_and(|uri| uri.params().has("ob"))
 }
 
+/// Adds our Path to a REGISTER (RFC 3327). Its token leads the registrar's requests back to the phone.
 fn add_path(
     edit: &mut Edit<'_>,
     directory: &Directory,
@@ -299,6 +305,7 @@ fn seal_path(
     directory.signer.seal_path(phone, registrar, request.options.stateless)
 }
 
+/// The sender of a request as a token records it, so that later requests can reach it.
 fn sender(directory: &Directory, request: &Request, arrival: &Socket, reach: Reach) -> Party {
     let trunk = request.source.as_ref().map(|source| directory.signer.trunk(source.name()));
     let is_bound = is_bound_to_flow(reach, request.source.as_deref());

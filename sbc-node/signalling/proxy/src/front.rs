@@ -90,9 +90,11 @@ pub(super) fn current_flow(
     request: &Message,
 ) -> Flow {
     let table = cx.routing.table();
-    let key = || request.header(HeaderName::CallId).unwrap_or("");
-    let alive = trunk
-        .filter(|_| table.is_link(flow.interface))
-        .and_then(|cell| table.link_address(cx.now, cell, Some(flow.remote), key()));
+    let Some(cell) = trunk else { return flow };
+    if !table.is_link(flow.interface) {
+        return flow;
+    }
+    let call_id = request.header(HeaderName::CallId).unwrap_or("");
+    let alive = table.link_address(cx.now, cell, Some(flow.remote), call_id);
     Flow { remote: alive.unwrap_or(flow.remote), ..flow }
 }

@@ -83,6 +83,7 @@ impl InheritedCalls {
         let Ok(copy) = sip::parse(without_own_via(response).finish(), &Limits::NONE) else {
             return false;
         };
+        // Find the call by the caller's server transaction. Without one, this response may open it.
         let id = match cx.txn.server_for(&copy) {
             Some(server) if cx.txn.awaits_final(server) => {
                 cx.txn.owner(server).map(Ticket::context)
@@ -171,6 +172,7 @@ impl InheritedCalls {
     ) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         self.requests.extend(call.invite.ack(response, branch));
+        // Every failure is acknowledged, but a retransmission or the 487 of an abandoned branch does not count.
         if may_be_given_up(response, token) || call.ended.contains(&branch) {
             return;
         }
@@ -247,6 +249,8 @@ impl Call {
 }
 
 impl Invite {
+    /// Rebuilds the caller's INVITE from a response, with the headers that an ACK or CANCEL needs. `None`
+    /// unless the result matches the fingerprint in our signed Via.
     fn of(cx: &Cx<'_>, response: &Message, token: &ViaToken) -> Option<Invite> {
         let uri = match uri_in(&response.via().ok()?) {
             Some(uri) => uri,
@@ -289,7 +293,8 @@ impl Invite {
     }
 }
 
-/// Whether it may follow the CANCEL by which the other node has gone on to a further target or address.
+/// Whether a response may be the 487 of a branch that the previous node cancelled in order to try the next
+/// target or address. Such a 487 does not mean that the call has failed.
 fn may_be_given_up(response: &Message, token: &ViaToken) -> bool {
     response.status() == Some(487) && token.siblings.is_some_and(|it| it.has_successor)
 }

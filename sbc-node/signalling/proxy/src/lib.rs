@@ -288,11 +288,13 @@ impl Proxy {
 }
 
 impl Contexts {
+    /// Passes a request to its transaction if it has one, and forwards it otherwise.
     fn request(&mut self, cx: &mut Cx<'_>, flow: Flow, message: Message, onward: Option<Onward>) {
         let key = cx.txn.key_if_stateful(&message);
         if cx.txn.knows(key) {
             return cx.txn.handle_keyed(cx.now, flow, message, key);
         }
+        // Some phones behind NAT change the Via in their CANCEL, so it is also matched by a fingerprint.
         if message.method() == Some(&Method::Cancel)
             && let Some(&id) =
                 self.by_cancel_print.get(&cx.directory.signer.cancel_print(&message, &flow))
@@ -411,6 +413,8 @@ impl Contexts {
         }
     }
 
+    /// Passes a response to its client transaction, to a call inherited from another node, or statelessly
+    /// upstream.
     fn response(&mut self, cx: &mut Cx<'_>, flow: Flow, response: Message) {
         if pings::is_pong(&response) {
             return cx.pings.answered(&response);
@@ -423,6 +427,8 @@ impl Contexts {
         if dest.is_some_and(|dest| Server::at(&dest).addr.ip() == flow.remote.ip()) {
             return cx.txn.handle_message(cx.now, flow, response);
         }
+        // No transaction expects a response from this host. It needs our signed Via, and must come from the
+        // target's host or trunk.
         let token = cx.directory.signer.open_top_via(&response);
         let Some(token) = token.filter(|it| response::is_from_responder(cx, &flow, it)) else {
             cx.outbox.stats.forged_responses += 1;

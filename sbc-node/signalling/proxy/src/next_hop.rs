@@ -58,6 +58,7 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
             if let Some(mut known) = cx.routing.table().known_on_link(&hop.trunk, hop.peer)
                 && let Some(affinity) = hop.affinity
             {
+                // The addresses of a fleet's cell are known without DNS. Affinity orders them.
                 let claim = |target: &Target| affinity.claim(target.addr, 1);
                 known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
                 return Some(of_servers(cx, hop, needs, known));
@@ -83,7 +84,8 @@ pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<
         .collect()
 }
 
-/// Both sides of a request use one address group, so that one node has both after a takeover.
+/// The next hop for `target`, sent from the address group at which the request arrived. One node then has both
+/// sides after a takeover.
 fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<WayToTarget> {
     let interface = cx.directory.interface(hop.trunk.config.interface)?;
     let target = interface.from_group(target, group);
@@ -289,7 +291,8 @@ fn transport_of(uri: &UriRef<'_>, now: Transport) -> Option<Transport> {
     (!matches!(transport, Transport::Ws | Transport::Wss)).then_some(transport)
 }
 
-/// A certificate must be valid for the name by which the trunk knows its peer (RFC 5922 §7).
+/// The next hop for a known address. Over TLS it also gets the name by which the trunk knows its peer, because
+/// the certificate must be valid for that name (RFC 5922 §7).
 fn of_address(
     interface: InterfaceId,
     target: Target,
@@ -378,7 +381,8 @@ fn may_reach(
     })
 }
 
-/// The other party writes the URI, and must not reach any other service of a host by it.
+/// Whether a port is a standard SIP port or configured for the trunk. The other party writes the URI, and must
+/// not use it to reach other services of a host.
 fn is_sip_port(trunk: &Trunk, port: u16) -> bool {
     let config = &trunk.config;
     is_usual_port(port)

@@ -217,6 +217,8 @@ pub(super) fn in_dialog(cx: &mut Cx<'_>, request: &Message, received: Instant, s
     if !is_end {
         return keep_open(cx, dialog, cdrs);
     }
+    // The BYE has failed, so the call may go on. Keep a copy of its CDRs for `resume`, after dropping expired
+    // entries and making room.
     if !is_success {
         let unconfirmed = &mut cx.answered.unconfirmed;
         while unconfirmed.deadline().is_some_and(|at| {

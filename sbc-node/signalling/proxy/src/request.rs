@@ -121,7 +121,9 @@ pub(super) fn follows_invite(request: &Message) -> bool {
     matches!(request.method(), Some(Method::Ack | Method::Cancel))
 }
 
-/// `None` for a request that the proxy has answered itself.
+/// Decides where a request without a transaction goes. It has one of three kinds of target: the party named by
+/// our token in its Route, the peer that a cell of a fleet has chosen (`onward`), or the targets of a route.
+/// Returns `None` for an OPTIONS ping, which the proxy has answered itself.
 ///
 /// # Errors
 /// The request goes nowhere.
@@ -132,6 +134,7 @@ pub(super) fn examine(
     onward: Option<Onward>,
     branches: Option<Branches>,
 ) -> Result<Option<(Request, Targets)>, Box<Refusal>> {
+    // The source trunk is the cell that sealed the request, or else follows from the source address.
     let cell = onward.and_then(|it| cx.routing.table().trunk(it.cell?));
     let source = cell.or_else(|| cx.routing.identify(&flow)).cloned();
     let (routes, token) = RouteSet::read(cx.directory, &flow, message)
@@ -151,10 +154,13 @@ pub(super) fn examine(
         is_emergency: false,
         is_repeat: false,
     };
+    // A retransmission of a statelessly forwarded INVITE must not count as a new call in the limits.
     if cx.recent.has_calls() && request.is_call() {
         let print = cx.directory.signer.repeat_print(message, flow.remote.ip());
         request.is_repeat = cx.recent.admit_repeat(cx.now, print);
     }
+    // The token from our Record-Route or Path names the receiver, so the routes are not asked. It also admits a
+    // sender that belongs to no trunk.
     if let Some(token) = token {
         if !may_use(cx, &request, &token) {
             return Err(refuse_route(cx, RouteFault::Forged, source.is_some()));
@@ -167,12 +173,15 @@ pub(super) fn examine(
         request.options.stateless = token.is_stateless || onward.is_some();
         return Ok(Some((request, Targets::Party(token.receiver))));
     }
-    // The seal has proved the sender, whose address the DNS may not have yet.
+    // An OPTIONS ping on a fleet's link needs no known source: its seal has authenticated the sender, whose
+    // address may not be in the DNS yet.
     if onward.is_none() && request.is(Method::Options) && cx.routing.table().is_link(flow.interface)
     {
         return answer_probe(cx, &flow, message).map(|()| None);
     }
+    // Without a token, the sender must belong to a trunk.
     let source = source.ok_or_else(|| Refusal::of(cx.routing.unknown_source()))?;
+    // The cell has routed the request, and retransmits and fails over itself. The front only forwards it.
     if let Some(onward) = onward {
         check(message)?;
         request.options.stateless = true;
@@ -180,7 +189,9 @@ pub(super) fn examine(
         request.is_emergency = cx.routing.table().is_emergency_invite(&source, message);
         return Ok(Some((request, Targets::Party(front::party(cx, &flow, onward)?))));
     }
-    // The ACK of a failure has a To tag, and the Route of its INVITE.
+    // An in-dialog request needs our token, with two exceptions. The ACK of a failure has a To tag, but only
+    // the Route of its INVITE. And a front looks for the dialog in its cells, for trunks that ignore
+    // Record-Route.
     let is_in_dialog = message.to_tag().is_some() && !is_new(message);
     if is_in_dialog && !request.is(Method::Ack) && !front::seeks_dialog(cx, &source, message) {
         return Err(Refusal::new(403, "it is inside a dialog, but lacks the Route of the proxy"));
@@ -188,6 +199,7 @@ pub(super) fn examine(
     if !is_in_dialog && is_probe(cx, &request, &source) {
         return answer_probe(cx, &flow, message).map(|()| None);
     }
+    // A draining node takes no new calls, except emergency calls.
     if request.is_call()
         && cx.is_draining
         && !cx.routing.table().is_emergency_invite(&source, message)
@@ -201,7 +213,8 @@ pub(super) fn examine(
 
 fn answer_probe(cx: &mut Cx<'_>, flow: &Flow, probe: &Message) -> Result<(), Box<Refusal>> {
     refuse_while_draining(cx, flow)?;
-    // A balancer before several sites must learn it. A cell that returns needs its front.
+    // A load balancer in front of several sites must learn that no cell is up. Pings from cells still succeed,
+    // because a cell that comes back needs its front.
     let table = cx.routing.table();
     if table.lacks_cells() && !table.is_link(flow.interface) {
         return Err(Refusal::new(503, "no cell is up"));
@@ -211,6 +224,7 @@ fn answer_probe(cx: &mut Cx<'_>, flow: &Flow, probe: &Message) -> Result<(), Box
     Ok(())
 }
 
+/// The rejection for a bad Route. A sender without a trunk is treated like any unknown source.
 fn refuse_route(cx: &mut Cx<'_>, fault: RouteFault, is_from_trunk: bool) -> Box<Refusal> {
     cx.outbox.stats.forged_routes += u64::from(fault == RouteFault::Forged);
     match fault {
@@ -226,6 +240,8 @@ fn may_use(cx: &Cx<'_>, request: &Request, token: &RouteToken) -> bool {
         return false;
     }
     let flow = &request.flow;
+    // The sender may be at the address and interface in the token, or be a registrar without a trunk, or belong
+    // to the token's trunk or its group.
     let sender = token.sender_flow.filter(|sender| sender.remote.ip() == flow.remote.ip());
     if sender.and_then(|it| cx.directory.flow(&it)).is_some_and(|it| it.interface == flow.interface)
     {
@@ -291,7 +307,8 @@ fn is_probe(cx: &Cx<'_>, request: &Request, source: &Trunk) -> bool {
     })
 }
 
-/// A floating address goes on at the next node with all its calls, so nobody needs to be sent away from it.
+/// Refuses with 503 while the node drains, except at a floating address: that moves to the next node with all
+/// its calls.
 fn refuse_while_draining(cx: &Cx<'_>, flow: &Flow) -> Result<(), Box<Refusal>> {
     if !cx.is_draining || cx.directory.socket_of(flow).is_some_and(|it| it.listener.group != 0) {
         return Ok(());
@@ -339,7 +356,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     if follows_invite {
         query.method = Some(&Method::Invite);
     }
-    // A limit must not hide the target that has the INVITE.
+    // An ACK or CANCEL is routed like an emergency call, so that no limit hides the target that has its INVITE.
     query.emergency = follows_invite || source.marks_emergency(message);
     let mut plan = cx.routing.route(cx.now, source, &query).map_err(Refusal::of)?;
     if request.is_call() && !plan.emergency && !is_front {
@@ -349,12 +366,15 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
         cx.outbox.stats.forged_routes += 1;
         return Err(Refusal::new(403, "its Route names no target of its route"));
     }
+    // RFC 3261 §16.11: a stateless proxy forwards to one target. An ACK or CANCEL without a transaction goes to
+    // all targets, because any of them may have the INVITE.
     if plan.proxy.stateless {
         plan.targets.truncate(1);
     } else if plan.proxy.parallel || follows_invite {
         let breadth = breadth(message)?;
         if follows_invite {
             plan.targets.truncate(breadth as usize);
+            // Anybody can send to an open trunk, so limit the size and rate of what is multiplied for it.
             if source.is_open()
                 && request.branches.is_none()
                 && (message.as_written().len() > UDP_LIMIT || !cx.recent.admit_broadcast(cx.now))
@@ -386,7 +406,8 @@ fn stays_with_targets(cx: &Cx<'_>, request: &Request, plan: &Plan) -> bool {
     })
 }
 
-/// Returns the loop print of a request, unless one of our Vias in it has the same (RFC 5393 §4.2.2).
+/// Loop detection (RFC 5393 §4.2.2). Returns the fingerprint of the fields that decide the request's route, or
+/// fails with 482 if one of our Vias in the request already has that fingerprint.
 fn detect_loop(
     cx: &mut Cx<'_>,
     request: &Message,
@@ -407,6 +428,7 @@ fn detect_loop(
     Ok(print)
 }
 
+/// The request's Max-Breadth (RFC 5393 §5), at most [`BREADTH_MAX`].
 fn breadth(request: &Message) -> Result<u32, Box<Refusal>> {
     let Some(text) = request.other(MAX_BREADTH) else { return Ok(BREADTH_MAX) };
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {

@@ -46,6 +46,7 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     let Some(flow) = cx.directory.flow(&token.flow) else { return };
     let status = response.status().unwrap_or(500);
     let mut edit = without_own_via(response);
+    // RFC 3261 §16.7, step 6: a forwarded 503 would mean that the proxy itself is unavailable.
     if status == 503 && !token.is_stateless && !cx.directory.is_front() {
         edit.status(500).remove_first(HeaderName::RetryAfter, usize::MAX);
     }
@@ -92,8 +93,8 @@ pub(super) fn reply_flow(flow: &Flow, token: &ViaToken) -> Flow {
     Flow { remote: SocketAddr::new(flow.remote.ip(), token.reply_port), ..*flow }
 }
 
-/// Takes note of a response that goes to the sender on `flow`, whose request had these credentials. Only a
-/// transaction has the request itself.
+/// Draws conclusions from a response for the sender on `flow`: keeps the connection of a registered phone open,
+/// and reports logins and wrong passwords to the guard. `request` is `None` without a transaction.
 pub(super) fn learn(
     cx: &mut Cx<'_>,
     flow: &Flow,
@@ -122,7 +123,10 @@ pub(super) fn learn(
 /// The time for which the 2xx to a REGISTER keeps its phone registered.
 pub(super) fn granted(request: Option<&Message>, response: &Message) -> Duration {
     // Some registrars list no binding (against RFC 3261 §10.3), and so grant what the phone has asked for.
-    lifetime(request.filter(|_| !response.has(HeaderName::Contact)).unwrap_or(response))
+    match request {
+        Some(request) if !response.has(HeaderName::Contact) => lifetime(request),
+        Some(_) | None => lifetime(response),
+    }
 }
 
 /// The longest lifetime of the bindings in a REGISTER or its 2xx.

@@ -31,6 +31,8 @@ pub(super) struct RouteSet {
 }
 
 impl RouteSet {
+    /// Finds the Route values that name the proxy, and verifies the signed token in them or in the Request-URI.
+    /// Fails if a value is malformed, or if one for the proxy has an invalid token.
     pub(super) fn read(
         directory: &Directory,
         flow: &Flow,
@@ -41,6 +43,7 @@ impl RouteSet {
         let has_route = request.has(HeaderName::Route);
         let mut token: Option<RouteToken> = None;
         let mut last_text = "";
+        // Our URI is in the Request-URI after a strict router (RFC 3261 §16.4), or in a request for a binding.
         if request.request_uri_str().len() >= OWN_URI_MIN
             && let Ok(uri) = request.request_uri()
             && let Some(text) = token_in(&uri)
@@ -66,6 +69,7 @@ impl RouteSet {
         if !has_route {
             return Ok((set, token));
         }
+        // Count our values from the top, and stop at the first one for another element.
         for value in set.rest(request) {
             set.has_next = true;
             let uri = uri_of(value).ok_or(RouteFault::Malformed)?;
@@ -78,11 +82,14 @@ impl RouteSet {
                 Some(text) => {
                     match (open(text), &mut token) {
                         (Some(opened), None) => token = Some(opened),
-                        // A spiral through an element that has not stayed in the path.
+                        // The dialog spiralled through an element that did not record-route, so two of our
+                        // tokens follow each other. The sender comes from the first, and the receiver from the
+                        // second.
                         (Some(opened), Some(first)) if first.leads_to(&opened) => {
                             let RouteToken { sender, sender_flow, sender_reach, .. } = *first;
                             *first = opened;
-                            (first.sender, first.sender_flow) = (sender, sender_flow);
+                            first.sender = sender;
+                            first.sender_flow = sender_flow;
                             first.sender_reach = sender_reach;
                         }
                         (None, _) if is_ours() => return Err(RouteFault::Forged),

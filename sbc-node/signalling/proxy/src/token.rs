@@ -261,7 +261,8 @@ impl Signer {
         Signer(SipHasher24::new_with_key(&head(key.expose())))
     }
 
-    /// No text has the byte 0xff, so different inputs never give the same stream.
+    /// The keyed hash of texts and bytes for one purpose. Each text ends with 0xff, which UTF-8 never contains,
+    /// so different inputs never give the same stream.
     fn hash(&self, purpose: Purpose, texts: &[&str], bytes: &[u8]) -> u64 {
         let mut hasher = self.0;
         hasher.write(&[purpose as u8]);
@@ -369,9 +370,11 @@ impl Signer {
         self.hash(Purpose::Party, &[call_id(request)], &fields)
     }
 
-    /// The same for one dialog of that party. Every phone that has rung knows its token, but not both tags.
+    /// A secret number for one dialog of a party, equal in both directions. It includes both tags, because
+    /// every phone that has rung knows the party's token, but not both tags.
     pub(super) fn dialog_print(&self, request: &Message, party_print: u64) -> u64 {
-        let (from, to) = (request.from_tag(), request.to_tag().unwrap_or(""));
+        let from = request.from_tag();
+        let to = request.to_tag().unwrap_or("");
         self.hash(Purpose::Party, &[from.min(to), from.max(to)], &party_print.to_be_bytes())
     }
 
@@ -385,6 +388,7 @@ impl Signer {
         self.hash(Purpose::Trace, &[call_id(message)], &[])
     }
 
+    /// Encodes and signs the token for our Via, in the layout of the table at the top of this file.
     pub(super) fn seal_via(&self, token: &ViaToken, branch: &str, request: &Message) -> Sealed {
         let has_port = token.reply_port != token.flow.remote.port();
         let flags = flag(token.is_stateless, STATELESS) | flag(has_port, REPLY_PORT);
@@ -455,6 +459,8 @@ impl Signer {
         is_stateless: bool,
     ) -> Sealed {
         let texts = [call_id(request), request.from_tag()];
+        // If the topmost Record-Route is already ours, the request has spiralled back with no other element in
+        // the route set between the two.
         let before = request.first::<NameAddr<'_>>(HeaderName::RecordRoute).ok().flatten();
         let before = before.and_then(|value| Unsealed::read(value.uri().ok()?.user()?));
         let is_adjacent = before.is_some_and(|it| self.verifies(Purpose::Dialog, &texts, &it));
@@ -515,12 +521,16 @@ impl Signer {
         first.own_port = reader.take().map(u16::from_be_bytes);
         let is_callers = |tag| self.verifies(Purpose::Dialog, &[call_id(request), tag], &token);
         let from_tag = request.from_tag();
-        // Without a To tag it would be a new request that passes by the routes.
+        // Without a To tag it would be a new request that bypasses the routes.
         let to_tag = request.to_tag()?;
+        // The signature covers the caller's tag, so the tag that verifies shows the direction of the request.
         let is_from_caller = if !is_callers(from_tag) {
-            is_callers(to_tag).then_some(false)?
+            if !is_callers(to_tag) {
+                return None;
+            }
+            false
         } else if from_tag == to_tag {
-            // Some callees copy the caller's tag.
+            // Some callees copy the caller's tag. The source address decides then.
             source != second.flow.remote && source.ip() == first.flow.remote.ip()
         } else {
             true

@@ -25,6 +25,7 @@ use crate::{contacts, records, redact};
 const ATTEMPTS_MAX: usize = 64;
 
 impl Context {
+    /// A target has sent a 2xx: records it, forwards it, and cancels the other branches (RFC 3261 §16.7).
     pub(super) fn answered(
         &mut self,
         cx: &mut Cx<'_>,
