@@ -87,6 +87,7 @@ impl Media {
         if is_refusal {
             legs.leg.sdp.withdraw();
         }
+        // The peer repeats its last SDP, so its addresses and keys have not changed.
         if legs.leg.sdp.remote().is_some_and(|known| known == answer) {
             legs.leg.sdp.receive_answer(Bytes::copy_from_slice(answer));
             // The former node may have taken this answer and told only this leg. The relay cannot convert
@@ -104,12 +105,14 @@ impl Media {
         }
         legs.leg.sdp.remember();
         legs.leg.sdp.receive_answer(Bytes::copy_from_slice(answer));
+        // Without the relay, the other peer itself must learn of the change.
         if !self.open {
             pass_unanchored(legs, &former, &sdp);
             return Ok(());
         }
         self.align(cx, legs, &former);
-        // Without `transcode`, a leg with further codecs has its proposal already.
+        // Without `transcode`, `align` has already planned an offer for a leg with extra codecs, so the review
+        // need not make another.
         let has_asked = !may_transcode(legs.leg, legs.other);
         let review = Review { has_asked_a: has_asked, has_asked_b: has_asked, ..Review::default() };
         self.review.get_or_insert(review);
@@ -134,6 +137,9 @@ impl Media {
         }
     }
 
+    /// Compares the answer with the other leg, stream by stream, and rewrites our SDP on both legs by the table
+    /// at the top of this file. "Near" is the leg that has answered, and "far" the other leg. `answered` and
+    /// `other` are each a pair: the stream in our SDP, and in the peer's SDP.
     fn revise_both(&mut self, cx: &mut Cx<'_>, legs: &mut Answering<'_>, former: &Former) {
         let negotiations = [legs.leg.sdp.clone(), legs.other.sdp.clone()];
         let [near, far] = negotiations.each_ref().map(LegSdp::new);
@@ -144,6 +150,7 @@ impl Media {
         let was = former.theirs.as_ref().and_then(|text| Sdp::parse(text).ok());
         let can_transcode = self.is_transcoded() || cx.anchor.can_transcode();
         let transcodes = may_transcode(legs.leg, legs.other) && can_transcode;
+        // We have changed our SDP on the near leg again since the offer that this answer belongs to.
         let is_outdated = legs.leg.sdp.revised().is_some() && !legs.leg.sdp.is_sent();
         // Changes of codecs and directions are only proposed.
         let mut revision = None;
@@ -158,6 +165,7 @@ impl Media {
             if !is_running || answered.1.kind() != other.0.kind() {
                 continue;
             }
+            // RFC 3264 §6: port 0 declines the stream, so it ends on the other leg too.
             if answered.1.port() == 0 {
                 to_far.reject();
                 ended.push(index);
@@ -168,6 +176,8 @@ impl Media {
             let is_end_to_end = former.end_to_end.get(index) == Some(&true);
             let renumbered = renumbered(answered.1, other.0);
             if is_end_to_end && (has_new_key(answered.1, other.0) || !renumbered.is_empty()) {
+                // A peer that answers each passed key with a new one would cause endless re-INVITEs. So the
+                // second time, the SBC terminates SRTP with its own keys.
                 if former.was_passed {
                     encryption::take_over_keys(cx, &near, index, to_near);
                     encryption::take_over_keys(cx, &far, index, to_far);

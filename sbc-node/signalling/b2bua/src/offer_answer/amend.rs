@@ -47,8 +47,11 @@ impl Leg {
 
     /// Makes the next version of our SDP, if `change` says that it differs.
     fn amend(&mut self, change: impl FnOnce(&Leg, &mut Sdp<'_>) -> bool) -> bool {
-        let said = self.sdp.local().filter(|_| !self.sdp.is_fixed());
-        let Some(said) = said.cloned() else { return false };
+        // The peer of a fixed session accepts no re-INVITE, so it cannot be told.
+        if self.sdp.is_fixed() {
+            return false;
+        }
+        let Some(said) = self.sdp.local().cloned() else { return false };
         let Ok(mut sdp) = Sdp::parse(&said) else { return false };
         if !change(self, &mut sdp) {
             return false;

@@ -47,7 +47,7 @@ struct AnsweredStream {
 }
 
 impl Media {
-    /// Takes an SDP from one side and returns the text for the other.
+    /// Takes an SDP from one side (the writer) and returns the text for the other side (the reader).
     pub(crate) fn pass(&mut self, cx: &mut Cx<'_>, mut p: Passing<'_>) -> Result<Bytes, Refusal> {
         let mut sdp = Sdp::parse(p.sdp).map_err(|error| match error.kind {
             SdpErrorKind::TooMany => not_acceptable("SDP Too Large"),
@@ -56,6 +56,7 @@ impl Media {
         if self.is_renegotiating() && p.role != Role::OurOffer {
             downgrade::check(p.writer, &sdp)?;
         }
+        // Without the relay, the SDP is only recorded, and is forwarded unchanged.
         if !cx.env.config.calls.anchor_media {
             let body = Bytes::copy_from_slice(p.sdp);
             self.exchange(&mut p, &sdp, body.clone());
@@ -91,6 +92,8 @@ impl Media {
         }
     }
 
+    /// The last step for an offer or answer: adapts it to the reader's leg, puts in our addresses and keys, and
+    /// records it on both legs. Returns the text to send.
     fn write_for_reader(
         &mut self,
         cx: &mut Cx<'_>,
@@ -151,7 +154,9 @@ impl Media {
         }
     }
 
-    /// Puts the offer and the answer into force.
+    /// Puts the offer and the answer into force, and returns the answer rewritten for the offerer. The writer
+    /// is the answerer, and the reader is the offerer. The steps: check the answer, choose encryption and
+    /// formats, bind ports, write the SDP, and then give the relay the keys and the addresses.
     fn answer(
         &mut self,
         cx: &mut Cx<'_>,
@@ -197,9 +202,11 @@ impl Media {
             let mut anchor = StreamAnchor::Off;
             if line.as_ref().is_some_and(|line| line.bundled) {
                 // A bundled stream uses the ports of its group, or is off.
-                let group = sdp.bundle_of(index).filter(|_| stream.active);
-                let ports = group.and_then(|first| rewrite.anchors.get(first).copied());
-                anchor = ports.unwrap_or(StreamAnchor::Off);
+                if stream.active
+                    && let Some(first) = sdp.bundle_of(index)
+                {
+                    anchor = rewrite.anchors.get(first).copied().unwrap_or(StreamAnchor::Off);
+                }
             } else if stream.active && self.stream(index, stream.kind).is_some() {
                 // RFC 8839 §4.2.5: without ICE in the answer, the addresses in its SDP are used.
                 let mut writer = remote_of(&stream, p.writer, by_checks.get(index) == Some(&true));
@@ -231,6 +238,7 @@ impl Media {
         let body = self.write_for_reader(cx, sdp, rewrite, p)?;
         let has_replaced_answer = replaced.is_some_and(|old| !self.is_same_for_reader(&old, &body))
             || self.review.is_some_and(|review| review.has_replaced_answer);
+        // A later re-INVITE may avoid transcoding, or correct what the caller knows (`review.rs`).
         if transcodes || has_guessed || has_replaced_answer {
             self.review = Some(Review { has_guessed, has_replaced_answer, ..Review::default() });
         }
@@ -259,7 +267,10 @@ impl Media {
     /// Our last answer to the caller, if the callee now answers the same offer differently.
     fn replaced_answer(&self, p: &Passing<'_>) -> Option<Bytes> {
         let is_first_offer = p.from == Side::B && !self.is_renegotiating();
-        let former = p.writer.sdp.remote().filter(|_| is_first_offer)?;
+        if !is_first_offer {
+            return None;
+        }
+        let former = p.writer.sdp.remote()?;
         if p.reader.sdp.is_stand_in() || self.is_same_for_reader(former, p.sdp) {
             return None;
         }
@@ -291,8 +302,10 @@ impl Media {
             }
         }
         if transcodes || transcode::translates_dtmf(p.writer, p.reader) {
+            // A second answer to the INVITE's offer is chosen in view of the answer that the reader already
+            // has.
             let is_further = p.writer.sdp.remote().is_some() && !self.is_renegotiating();
-            let former = p.reader.sdp.local().filter(|_| is_further);
+            let former = if is_further { p.reader.sdp.local() } else { None };
             let former = former.and_then(|text| Sdp::parse(text).ok());
             let admitted_kbps = self.admitted_kbps(p.from.other(), p.reader);
             let choice = Choice { transcodes, former: former.as_ref(), admitted_kbps };
@@ -338,6 +351,7 @@ impl Media {
             None => {}
         }
         let in_dialog = self.is_renegotiating();
+        // A call cannot begin with an answer that has lost all its streams by being fitted.
         if had_stream && !sdp.has_active_stream() && !in_dialog {
             return Err(not_acceptable("Answer Does Not Match"));
         }
@@ -436,7 +450,8 @@ fn answered_security(
         let legs = (&*p.writer, &*p.reader);
         let security =
             encryption::answer(cx, index, &answered, legs, (&writer_sdp, &reader_sdp), before)?;
-        let sent = writer_sdp.local(index).filter(|_| security.is_some());
+        // The relay runs ICE only in a stream whose protection the SBC terminates.
+        let sent = if security.is_some() { writer_sdp.local(index) } else { None };
         let by_checks =
             sent.is_some_and(|sent| encryption::protection(&sent, Some(&answered)).ice.is_some());
         Ok(AnsweredStream { security, by_checks })

@@ -16,6 +16,7 @@ const REASON: &str = "Insufficient Bandwidth";
 pub(crate) const NO_BANDWIDTH: Refusal = Refusal { status: 503, reason: REASON, retry: false };
 
 impl CallBandwidth {
+    /// The bandwidth that a side holds on the trunk of `leg`. The first use creates the entry.
     fn use_of(&mut self, side: Side, leg: &Leg) -> Option<&mut BandwidthUse> {
         let of_trunk = leg.trunk.bandwidth();
         let is_it = |(of, used): &(Side, BandwidthUse)| *of == side && used.is_of(of_trunk);
@@ -100,6 +101,7 @@ impl Media {
         }
         let bandwidth = self.bandwidth.get_or_insert_default();
         let basis = Some(legs.map(|(_, leg)| leg.sdp.revision()));
+        // Count again only if the SDP of a leg has changed.
         if std::mem::replace(&mut bandwidth.basis, basis) == basis {
             return;
         }
@@ -114,8 +116,9 @@ impl Media {
     }
 }
 
-/// The places of the video in a further offer that is new, or states no more than its writer has stated
-/// before. That may have been in an answer, which is not admitted, so the offer may lose such a stream and go on.
+/// The indexes of the video streams that we may decline for lack of bandwidth without rejecting the whole
+/// in-dialog offer: new streams, and streams that ask for no more than in the writer's previous SDP. That SDP
+/// may have been an answer, and answers do not pass admission.
 pub(super) fn unraised_video(offer: &Sdp<'_>, p: &Passing<'_>) -> Vec<usize> {
     if p.writer.trunk.config.max_kbps.or(p.reader.trunk.config.max_kbps).is_none() {
         return Vec::new();
@@ -137,7 +140,7 @@ pub(super) fn unraised_video(offer: &Sdp<'_>, p: &Passing<'_>) -> Vec<usize> {
     };
     let keeps_total = total(offer) <= total(&former);
     let is_unraised = |index: &usize| {
-        let old = kbps(&former, *index).filter(|_| !keeps_total);
+        let old = if keeps_total { None } else { kbps(&former, *index) };
         kbps(offer, *index).is_some_and(|new| old.is_none_or(|old| new <= old))
     };
     (0..offer.media().len()).filter(is_unraised).collect()
@@ -185,7 +188,8 @@ fn agreed_kbps(leg: &Leg) -> u32 {
         let codecs = formats::arriving(stream);
         let ours = stream.0.kbps_with_any(&codecs, sizings[0]);
         let theirs = stream.1.kbps_with_any(&codecs, sizings[1]);
-        // Only offers are admitted, so no answer may fill a trunk with the figure that it states.
+        // Only offers pass admission, so an answer must not fill a trunk by stating a large `b=`. The larger
+        // figure counts up to twice the smaller for audio; for other media the smaller counts.
         let most = if stream.0.kind() == StreamKind::Audio { 2 } else { 1 };
         sum.saturating_add(ours.max(theirs).min(ours.min(theirs).saturating_mul(most)))
     })

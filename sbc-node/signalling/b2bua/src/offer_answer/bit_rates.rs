@@ -10,7 +10,10 @@ const OPUS_BIT_RATE_MIN: u32 = 6_000;
 /// Lowers the modes of AMR and the bit rate of Opus that the relay encodes for the peer of `leg`. `to`
 /// is that peer's processing, and `from` the other side's.
 pub(super) fn obey(leg: &LegSdp<'_>, index: usize, to: &mut Processing, from: &mut Processing) {
-    let Some(theirs) = leg.theirs().filter(|_| !to.formats.is_empty()) else { return };
+    if to.formats.is_empty() {
+        return;
+    }
+    let Some(theirs) = leg.theirs() else { return };
     let limit_bps = theirs.payload_limit_bps(index);
     let of_opus = theirs.media().get(index).and_then(|media| media.opus_limit_bps());
     if let Some(bps) = limit_bps.into_iter().chain(of_opus).min()

@@ -46,7 +46,10 @@ pub(crate) fn transport(protection: &Protection, index: usize) -> usize {
 /// The relay's terms for stream `index` of a leg; `None` unless it is bundled.
 pub(super) fn terms(leg: &LegSdp<'_>, index: usize) -> Option<Box<Bundle>> {
     let group = leg.group();
-    let (ours, theirs) = leg.stream(index).filter(|_| group.contains(&index))?;
+    if !group.contains(&index) {
+        return None;
+    }
+    let (ours, theirs) = leg.stream(index)?;
     let mut ssrcs: SmallVec<_> = theirs.ssrcs().collect();
     ssrcs.dedup();
     ssrcs.truncate(SSRCS_MAX);
@@ -99,7 +102,8 @@ pub(crate) struct Layout<'l> {
 
 impl<'l> Layout<'l> {
     pub(crate) fn new(sdp: &Sdp<'_>, rewrite: &Rewrite, leg: &'l Negotiation) -> Layout<'l> {
-        let (anchors, securities) = (rewrite.anchors.clone(), rewrite.securities.clone());
+        let anchors = rewrite.anchors.clone();
+        let securities = rewrite.securities.clone();
         let written_group = if securities.is_empty() { Group::new() } else { sdp.group() };
         let mut layout = Layout { anchors, securities, group: Group::new(), written_group, leg };
         let is_on = |index: &usize| {
@@ -113,6 +117,8 @@ impl<'l> Layout<'l> {
         };
         let former = LegSdp::of(leg.in_force());
         let established = former.group();
+        // RFC 5763 §5: only an offer has `a=setup:actpass`. An answer groups the streams in the order of the
+        // peer's offer.
         if first.setup == Some(Setup::ActPass) {
             layout.offer(sdp, &streams, &former, established);
             // RFC 9143 §7.2: the first offer has ports for each stream, because the peer may decline the group.
@@ -152,6 +158,7 @@ impl<'l> Layout<'l> {
         if sdp.media().iter().all(|media| media.port() != 0) {
             return;
         }
+        // A declined stream keeps the name under which the peer knows it.
         let known = LegSdp::new(self.leg);
         for (index, media) in
             sdp.media_mut().iter_mut().enumerate().filter(|(_, it)| it.port() == 0)
@@ -186,6 +193,7 @@ impl<'l> Layout<'l> {
                 .is_some_and(|(ours, theirs)| ours.has_transport() && theirs.has_transport())
         };
         let new: Group = streams.iter().copied().filter(|index| !is_running(index)).collect();
+        // Streams that already run outside a group show that the peer has declined BUNDLE.
         let has_declined_group = established.is_empty() && new.len() < streams.len();
         if !has_declined_group {
             self.group =
@@ -206,7 +214,7 @@ impl<'l> Layout<'l> {
             (highest.map_or(0, |highest| u64::from(highest) + 1)..).map(|mid| mid.to_string());
         for index in streams {
             let Some(Some(security)) = self.securities.get_mut(*index) else { continue };
-            security.mid_extension = id.filter(|_| self.group.contains(index));
+            security.mid_extension = if self.group.contains(index) { id } else { None };
             if new.contains(index) && self.leg.is_agreed() {
                 security.mid = mids.next().map(Box::from);
             }

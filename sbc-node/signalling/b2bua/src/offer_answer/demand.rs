@@ -14,7 +14,8 @@ fn is_browser(leg: &Leg) -> bool {
 /// The protection that offers from a leg's peer must have. Browsers are exempt from the setting of
 /// their trunk.
 pub(crate) fn demanded(leg: &Leg) -> Option<MediaSecurity> {
-    leg.trunk.config.media_security.filter(|_| !is_browser(leg))
+    let setting = leg.trunk.config.media_security?;
+    if is_browser(leg) { None } else { Some(setting) }
 }
 
 /// The protection to offer on a leg, if its trunk or its transport determines one.

@@ -124,7 +124,8 @@ impl Media {
         let host = host_of(&endpoints).filter(|host| host.is_ipv6() == side_spec(p.reader).ipv6)?;
         // Before its first SDP, only its zone is known of the reader.
         let of_reader = self.peer_endpoints(p.from.other()).and_then(|all| host_of(&all));
-        if !neighbours.connects(host, of_reader.filter(|_| !is_first).unwrap_or(host)) {
+        let reader_host = if is_first { host } else { of_reader.unwrap_or(host) };
+        if !neighbours.connects(host, reader_host) {
             return None;
         }
         self.direct.is_on = true;

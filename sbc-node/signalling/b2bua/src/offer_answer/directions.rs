@@ -13,7 +13,7 @@ pub(super) fn set_directions(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
     if !p.reader.sdp.is_fixed() && !p.writer.sdp.is_fixed() {
         return;
     }
-    let offer = p.reader.sdp.remote().filter(|_| p.role == Role::Answer);
+    let offer = if p.role == Role::Answer { p.reader.sdp.remote() } else { None };
     let offer = offer.and_then(|text| Sdp::parse(text).ok());
     for index in 0..sdp.media().len() {
         let stream = sdp.stream(index).filter(|stream| stream.active && stream.protocol.is_rtp());
@@ -21,7 +21,9 @@ pub(super) fn set_directions(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
         let asked = offer.as_ref().and_then(|offer| offer.stream(index));
         let way = if p.reader.sdp.is_fixed() { Direction::SendRecv } else { written };
         let way = asked.map_or(way, |asked| answering(way, asked.direction));
-        if let Some(media) = sdp.media_mut().get_mut(index).filter(|_| way != written) {
+        if way != written
+            && let Some(media) = sdp.media_mut().get_mut(index)
+        {
             media.set_direction(way);
         }
     }

@@ -22,6 +22,7 @@ pub(super) fn check(leg: &Leg, new: &Sdp<'_>) -> Result<(), Refusal> {
         let chat = ours.msrp(index).zip(theirs.msrp(index));
         let was_encrypted = chat.is_some_and(|(own, peers)| own.is_tls && peers.is_tls)
             || agreed_scheme(&ours, &theirs, index).is_some_and(|it| it != Scheme::Plain);
+        // A plain line is acceptable beside an encrypted line of the same kind.
         let has_alternative = lines().any(|(at, other)| {
             let is_alike = other.kind() == media.kind()
                 && other.protocol().is_rtp() == media.protocol().is_rtp();
@@ -54,6 +55,7 @@ pub(super) fn decline_plain(leg: &Leg, offer: &mut Sdp<'_>, streams: &[StreamSta
     }
 }
 
+/// Whether the rule applies: the leg has an agreed session, and its trunk does not make SRTP optional.
 fn is_held_to_it(leg: &Leg) -> bool {
     leg.trunk.config.media_security != Some(MediaSecurity::Optional) && leg.sdp.is_agreed()
 }
@@ -66,6 +68,7 @@ fn is_plain(leg: &Leg, sdp: &Sdp<'_>, index: usize) -> bool {
     }
 }
 
+/// Whether this kind of media was encrypted when the leg last had it.
 fn needs_encryption(last: LastEncryption, media: &Media<'_>) -> bool {
     if media.protocol().is_msrp() {
         last.has_chat_tls

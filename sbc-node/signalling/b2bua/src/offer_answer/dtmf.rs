@@ -99,6 +99,7 @@ fn fit(answer: &mut Media<'_>, offer: &Media<'_>, by_codec: bool) {
     let clock_hz = answer.clock_hz().unwrap_or(USUAL_HZ);
     let fits_codec = at(&answered, clock_hz).is_some();
     let is_known = answered.iter().any(|event| at(&asked, event.clock_hz).is_some());
+    // Choose one offered format to replace the answered ones, if the offerer cannot use those.
     let mut instead = None;
     if by_codec && !fits_codec {
         instead = at(&asked, clock_hz);

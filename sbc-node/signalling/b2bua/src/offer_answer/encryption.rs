@@ -233,6 +233,8 @@ pub(crate) fn offer(
     // A stream without keys gets none on a trunk that allows no SRTP.
     let had_keys = former.as_ref().is_some_and(|ours| !ours.keys.is_empty());
     let takes_keys = had_keys || to_offer(way.reader) != Some(MediaSecurity::Plain);
+    // `None` lets the writer's protection, with its keys, pass to the reader. `Some` is what the SBC itself
+    // offers instead.
     let wanted = match &former {
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls && (takes_keys || offered.keys.is_empty()) => {
@@ -252,6 +254,7 @@ pub(crate) fn offer(
         None => wanted(way, scheme)?,
     };
     let Some(wanted) = wanted else { return Ok(None) };
+    // The SBC terminates the writer's encryption, so it needs a key or fingerprint that it can use.
     match scheme {
         Scheme::Sdes if offered.keys.is_empty() => return Err(refuse("No Usable SRTP Key")),
         Scheme::Dtls if offered.fingerprints.is_empty() => {
@@ -259,7 +262,8 @@ pub(crate) fn offer(
         }
         Scheme::Plain | Scheme::Sdes | Scheme::Dtls => {}
     }
-    let former = former.filter(|_| !passed);
+    // Keys that have passed end to end belong to the writer, and must not be reused as ours.
+    let former = if passed { None } else { former };
     let ours = offered_by_us(cx, wanted, former.as_ref(), (way.reader, index), ice)?;
     Ok(Some(Box::new(ours)))
 }
@@ -311,8 +315,10 @@ fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, R
     }
 }
 
-/// The protection of a first offer towards its reader; `None` for unchanged.
+/// The protection that the SBC offers the reader for a new stream with the writer's `scheme`; `None` if the
+/// writer's protection passes unchanged.
 fn wanted(way: &OfferPath<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Refusal> {
+    // The writer's trunk has a setting that makes the SBC terminate SRTP on that leg.
     let ends = !matches!(way.demanded, None | Some(MediaSecurity::EndToEnd));
     match (to_offer(way.reader), scheme) {
         (Some(MediaSecurity::EndToEnd), Scheme::Dtls) => {
@@ -466,7 +472,8 @@ pub(crate) fn answered_by_us(
     before: FormerSecurity,
 ) -> Result<Security, Refusal> {
     let ice = if ice::is_answered(cx, leg, asked, former) {
-        let known = former.and_then(|former| former.ice.clone()).filter(|_| !before.restart);
+        // An ICE restart needs new credentials on both sides (RFC 8445 §9).
+        let known = if before.restart { None } else { former.and_then(|it| it.ice.clone()) };
         Some(known.unwrap_or_else(|| ice::new_credentials(cx)))
     } else {
         None
@@ -503,6 +510,8 @@ pub(crate) fn answered_by_us(
     if !answers_with_key(leg, asked) {
         return Ok(base);
     }
+    // Accept the first key that also encrypts RTCP, or else the first key. RFC 4568 §5.1.2: our answer repeats
+    // its tag and suite.
     let theirs = asked
         .keys
         .iter()
@@ -531,8 +540,9 @@ pub(super) fn as_answer(
     let mut securities = Securities::new();
     let mut is_changed = false;
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
-        let both = sdps.local(index).zip(sdps.remote(index));
-        let Some((ours, theirs)) = both.filter(|_| media.port() != 0) else {
+        let is_active = media.port() != 0;
+        let both = if is_active { sdps.local(index).zip(sdps.remote(index)) } else { None };
+        let Some((ours, theirs)) = both else {
             securities.push(None);
             continue;
         };
@@ -556,7 +566,9 @@ pub(super) fn keep_agreed_key(media: &mut Media<'_>, ours: &Security, theirs: &S
     let Some(agreed) = agreed_keys(ours, theirs) else { return };
     let is_agreed = |line: &&str| Crypto::parse(line).is_ok_and(|c| c.key == agreed.ours);
     let line = media.attributes("crypto").find(is_agreed).map(str::to_owned);
-    if let Some(line) = line.filter(|_| media.attributes("crypto").count() > 1) {
+    if let Some(line) = line
+        && media.attributes("crypto").count() > 1
+    {
         media.remove_attribute("crypto");
         media.push_attribute("crypto", &line);
     }

@@ -85,8 +85,8 @@ pub(super) fn gateway(of_t38: Stream<'_, '_>, of_audio: Stream<'_, '_>) -> Optio
     Some(T38 { max_bit_rate: bit_rate(theirs), max_datagram })
 }
 
-/// Whether the gateway stands between two legs, and nothing else runs. An offer from `leg` then does
-/// not concern the other leg, if it goes on with the fax; nor does its request for an offer.
+/// Whether we answer a request from `leg` ourselves, without involving the other leg. That is so if the only
+/// stream goes through the fax gateway, and the request continues the fax or has no `offer`.
 pub(super) fn absorbs(leg: &LegSdp<'_>, other: &LegSdp<'_>, offer: Option<&Sdp<'_>>) -> bool {
     let Some(index) = leg.ours().and_then(only_stream) else { return false };
     let (Some(near), Some(far)) = (leg.stream(index), other.stream(index)) else { return false };
@@ -94,7 +94,11 @@ pub(super) fn absorbs(leg: &LegSdp<'_>, other: &LegSdp<'_>, offer: Option<&Sdp<'
     let Some(offer) = offer else { return true };
     let has_same_lines = leg.ours().is_some_and(|ours| ours.media().len() == offer.media().len());
     let is_alone = has_same_lines && only_stream(offer) == Some(index);
-    let Some(media) = offer.media().get(index).filter(|_| is_alone) else { return false };
+    if !is_alone {
+        return false;
+    }
+    let Some(media) = offer.media().get(index) else { return false };
+    // The offer must keep what the gateway uses: the bit rate on the T.38 leg, the codec on the audio leg.
     if is_t38(near.0) {
         return is_t38(media) && bit_rate(media) == t38.max_bit_rate;
     }

@@ -60,7 +60,10 @@ impl Media {
 
     /// The caller's first offer for a further target. A stream that the caller has seen declined stays so.
     pub(crate) fn offer_for_next(&self, a: &Leg, offer: Bytes) -> Bytes {
-        let Some(ours) = a.sdp.local().filter(|_| self.keeps_answer_of(a)) else { return offer };
+        if !self.keeps_answer_of(a) {
+            return offer;
+        }
+        let Some(ours) = a.sdp.local() else { return offer };
         let text = offer.clone();
         let (Ok(mut sdp), Ok(ours)) = (Sdp::parse(&text), Sdp::parse(ours)) else { return offer };
         let streams = sdp.streams().filter(|stream| stream.active).count();
@@ -146,6 +149,7 @@ fn difference(a: &LegSdp<'_>, b: &LegSdp<'_>, wanted: &Sdp<'_>) -> Difference {
     let Some(known) = a.ours().filter(|known| known.media().len() == wanted.media().len()) else {
         return Difference::Session;
     };
+    // `None` means that the stream differs in a way that the relay cannot bridge.
     let of_stream = |index: usize| {
         let (old, new) = known.media().get(index).zip(wanted.media().get(index))?;
         if old.port() == 0 && new.port() == 0 {

@@ -82,7 +82,7 @@ fn offer_again(leg: &mut Leg, far: &LegSdp<'_>) -> Option<Bytes> {
     let mut offer = near.ours()?.clone();
     keep_declined(&mut offer, near.theirs()?);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
-        let way = agreed_direction(far, index).filter(|_| !leg.sdp.is_fixed());
+        let way = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
         let way = way.unwrap_or(Direction::SendRecv);
         if media.port() != 0 && near.our_direction(index) != Some(way) {
             media.set_direction(way);
@@ -138,8 +138,9 @@ impl Media {
         {
             let is_running = self.streams.get(index).is_some_and(StreamState::is_running);
             let goes_on = is_running && stream.active && media.port() != 0;
-            let Some((own, other)) = near.stream(index).zip(far.stream(index)).filter(|_| goes_on)
-            else {
+            // The fixed peer cannot be offered a new stream, so only running streams are accepted.
+            let both = if goes_on { near.stream(index).zip(far.stream(index)) } else { None };
+            let Some((own, other)) = both else {
                 media.reject();
                 securities.push(None);
                 remotes.push(None);
@@ -152,7 +153,8 @@ impl Media {
                 transcode::answer_events(media, offered, leg.trunk.config.audio.dtmf);
                 payload_types::keep_meanings(&leg.sdp, index, media, true);
             }
-            let way = agreed_direction(far, index).filter(|_| !leg.sdp.is_fixed());
+            // The direction is limited by what the fixed peer has agreed to, and by the offer.
+            let way = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
             let way = answering(way.unwrap_or(Direction::SendRecv), stream.direction);
             if near.our_direction(index) != Some(way) {
                 media.set_direction(way);
@@ -165,7 +167,7 @@ impl Media {
             securities.push(security);
             remotes.push(Some(remote));
         }
-        // An offer of T.38 alone, for one, would end the audio.
+        // Reject an offer that would end the audio, such as one with only T.38.
         let loses = |(stream, remote): (&StreamState, &Option<Remote>)| {
             stream.is_running() && stream.kind == StreamKind::Audio && remote.is_none()
         };
@@ -197,8 +199,8 @@ fn choose_codec(
     let is_narrow = wanted.iter().filter_map(|codec| codec.audio_codec()).all(transcode::is_narrow);
     let best = usable.min_by_key(|c| {
         let is_converted = !formats::has(&wanted, c);
-        let cost =
-            c.audio_codec().filter(|_| is_converted).map(|it| transcode::rank(it, is_narrow));
+        let converted = if is_converted { c.audio_codec() } else { None };
+        let cost = converted.map(|it| transcode::rank(it, is_narrow));
         (is_converted, !formats::has(&in_use, c), cost)
     })?;
     Some(match in_use.iter().find(|codec| codec.is_same(best)) {

@@ -20,7 +20,8 @@ pub(super) fn has(codecs: &[Codec<'_>], codec: &Codec<'_>) -> bool {
     codecs.iter().any(|known| known.is_same(codec))
 }
 
-/// A bit for a static payload type (RFC 3551 §6) other than that of comfort noise; otherwise 0.
+/// The bit of a static payload type (RFC 3551 §6) in a set of codecs. 0 for comfort noise (13), for types above
+/// 31, and for formats that are not numbers.
 pub(super) fn static_bit(format: &str) -> u32 {
     let payload_type = format.parse().ok().filter(|payload_type| *payload_type != 13);
     payload_type.and_then(|shift| 1u32.checked_shl(shift)).unwrap_or(0)
@@ -200,6 +201,7 @@ pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec
     let taken = agreed(to);
     let listed = to.1.codecs();
     let same = |sent: &Agreed<'_>| taken.iter().find(|taken| taken.ours.is_same(&sent.ours));
+    // A codec needs no conversion if the receiver lists it under the payload type with which it arrives.
     let passes = |sent: &Agreed<'_>| {
         let is_it = |c: &Codec<'_>| c.payload == sent.ours.payload && c.is_same(&sent.ours);
         same(sent).is_some() && listed.iter().any(is_it)

@@ -83,6 +83,8 @@ impl Negotiator<'_> {
         let known = narrowed(&known, offer)?;
         self.media.begin_offer(self.a, self.b.as_deref_mut());
         let unasked = self.leg(side.other())?.sdp.clone();
+        // Run the usual exchange without sending anything: pass the offer, then pass the known SDP back as if
+        // the other side had answered with it.
         let answer = self.cross_sdp(cx, side, Role::Offer, offer).and_then(|crossed| {
             let known = encryption::fit_end_to_end(&known, [offer, &crossed], &unasked);
             let known = known.ok_or(not_acceptable("No Usable SRTP Key"))?;
@@ -194,10 +196,12 @@ impl Negotiator<'_> {
         offer: Option<&Bytes>,
     ) -> Option<Bytes> {
         let (media, leg, other) = self.sides(side)?;
-        // Our revised SDP need not be an answer to the peer's last one.
+        // A session refresh repeats the peer's last SDP. It must still cross if we have since revised our SDP
+        // so that it cannot answer that offer.
         let is_refresh = offer.is_some() && offer == leg.sdp.remote() && !is_unanswerable(leg);
         // The waiting room keeps no session from which it could make an offer.
         let is_for_room = offer.is_none() && other.trunk.config.is_waiting_room();
+        // Any other request stays on its leg only if it continues a fax through our gateway.
         if !is_refresh && !is_for_room {
             if !(media.open && (fax::lacks_t38(leg) || fax::lacks_t38(other))) {
                 return None;
@@ -207,7 +211,7 @@ impl Negotiator<'_> {
                 return None;
             }
         }
-        if let Some(offer) = offer.filter(|_| is_refresh) {
+        if is_refresh && let Some(offer) = offer {
             narrow_revision(leg, offer);
         }
         match offer {
@@ -302,6 +306,8 @@ fn moves(leg: &Leg, offer: &[u8]) -> bool {
     streams.any(|(was, is)| was.active && is.active && was.rtp != is.rtp)
 }
 
+/// Whether our SDP cannot answer a repetition of the peer's last SDP: one of them is missing, or we have
+/// revised ours and they no longer share a codec.
 fn is_unanswerable(leg: &Leg) -> bool {
     let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return true };
     leg.sdp.revised().is_some() && !shares_codecs(ours, theirs)
@@ -333,7 +339,7 @@ pub(super) fn keep_declined(offer: &mut Sdp<'_>, theirs: &Sdp<'_>) {
     offer.prune_groups();
 }
 
-/// Has a re-INVITE sent on the legs whose peers lack our revised SDP.
+/// Schedules a re-INVITE on each leg whose peer has not been sent our revised SDP.
 fn announce_revisions(cx: &Cx<'_>, legs: Answering<'_>) {
     for leg in [legs.leg, legs.other] {
         if leg.sdp.revised().is_some() && !leg.sdp.is_sent() {

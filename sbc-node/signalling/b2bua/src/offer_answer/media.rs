@@ -106,7 +106,8 @@ impl Media {
     /// The caller has got the SDP of these forks from another node, in an order that the record does not say.
     pub(crate) fn forks_restored(&mut self, described: impl Iterator<Item = u8>) {
         for (earlier, fork) in described.enumerate() {
-            (self.fork, self.mixes_forks) = (fork, earlier > 0);
+            self.fork = fork;
+            self.mixes_forks = earlier > 0;
         }
     }
 

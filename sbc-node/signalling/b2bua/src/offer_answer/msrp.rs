@@ -27,7 +27,8 @@ fn needs_tls(leg: &Leg) -> Option<bool> {
     }
 }
 
-/// RFC 4975 §14.1: whoever knows it can take the session, so it needs 80 random bits.
+/// A new MSRP session id. Whoever knows it can take over the session, so it needs at least 80 random bits (RFC
+/// 4975 §14.1).
 fn new_session_id(cx: &mut Cx<'_>) -> String {
     let mut bytes = [0; 12];
     cx.ids().rng().fill_bytes(&mut bytes);
@@ -51,9 +52,11 @@ pub(crate) fn renew(cx: &mut Cx<'_>, ours: &mut Sdp<'_>) {
     for index in 0..ours.media().len() {
         let Some(former) = ours.msrp(index) else { continue };
         let fingerprint = cx.anchor.msrp_terms().map(|terms| terms.fingerprint);
-        let fingerprint = fingerprint.or(former.fingerprint).filter(|_| former.is_tls);
+        let fingerprint = if former.is_tls { fingerprint.or(former.fingerprint) } else { None };
         let end = MsrpEnd::own(&new_session_id(cx), Setup::ActPass, fingerprint);
-        ours.media_mut().iter_mut().skip(index).take(1).for_each(|media| media.set_msrp(&end));
+        if let Some(media) = ours.media_mut().get_mut(index) {
+            media.set_msrp(&end);
+        }
     }
 }
 
@@ -62,7 +65,9 @@ pub(super) fn as_answer(ours: &mut Sdp<'_>, offer: &Sdp<'_>) {
     for index in 0..ours.media().len() {
         let Some((end, offered)) = ours.msrp(index).zip(offer.msrp(index)) else { continue };
         let end = MsrpEnd { setup: Some(answering(&offered)), has_cema: offered.has_cema, ..end };
-        ours.media_mut().iter_mut().skip(index).take(1).for_each(|media| media.set_msrp(&end));
+        if let Some(media) = ours.media_mut().get_mut(index) {
+            media.set_msrp(&end);
+        }
     }
 }
 
@@ -96,7 +101,8 @@ impl Media {
             }
             let ours = known.ours().and_then(|sdp| sdp.msrp(index));
             let offered = known.theirs().and_then(|sdp| sdp.msrp(index));
-            let offered = offered.filter(|_| p.role == Role::Answer);
+            let offered = if p.role == Role::Answer { offered } else { None };
+            // TLS follows the reader's offer, else our previous SDP, else the trunk's setting, else the writer.
             let as_written = media.protocol() == crate::sdp::Protocol::MsrpTls;
             let is_tls = offered.as_ref().or(ours.as_ref()).map(|end| end.is_tls);
             let had_tls = p.reader.sdp.history().encryption.has_chat_tls;
@@ -107,8 +113,10 @@ impl Media {
                 Some(ours) => ours.session_id(),
                 None => ids[slot(p.from.other())].get_or_insert_with(|| new_session_id(cx)),
             };
-            let fingerprint =
-                terms.as_ref().map(|terms| terms.fingerprint.clone()).filter(|_| is_tls);
+            let fingerprint = match &terms {
+                Some(terms) if is_tls => Some(terms.fingerprint.clone()),
+                Some(_) | None => None,
+            };
             let setup = offered.as_ref().map_or(Setup::ActPass, answering);
             // RFC 6714 §4.3: an answer has the attribute only if its offer has.
             let has_cema = offered.as_ref().is_none_or(|offered| offered.has_cema);
@@ -150,6 +158,8 @@ impl Media {
         }
     }
 
+    /// What the MSRP relay needs for one side of a stream: our port and URI, and the peer once its SDP is in
+    /// force. `None` if the stream is not MSRP on this leg.
     fn msrp_side(
         &self,
         cx: &mut Cx<'_>,
@@ -159,17 +169,22 @@ impl Media {
     ) -> Option<MsrpSide> {
         let is_muted = self.muted[slot(side)];
         let side = stream.of(side);
-        let (spec, local) = side.spec.zip(side.local).filter(|_| !leg.sdp.is_stand_in())?;
+        if leg.sdp.is_stand_in() {
+            return None;
+        }
+        let (spec, local) = side.spec.zip(side.local)?;
         let sdps = LegSdp::of(leg.sdp.in_force());
         let agreed = sdps.ours().and_then(|sdp| sdp.msrp(index));
-        let theirs = sdps.theirs().filter(|_| agreed.is_some() && leg.sdp.revised().is_none());
+        let is_settled = agreed.is_some() && leg.sdp.revised().is_none();
+        let theirs = if is_settled { sdps.theirs() } else { None };
         // Our open offer may add the stream.
         let ours = agreed.or_else(|| Sdp::parse(leg.sdp.local()?).ok()?.msrp(index))?;
         let peer = theirs.and_then(|sdp| {
             let end = sdp.msrp(index)?;
+            // RFC 6135: `a=setup` decides who opens the TCP connection.
             let is_active = ours.setup != Some(Setup::PASSIVE) && end.setup != Some(Setup::ACTIVE);
             // RFC 6714 §4.2: without CEMA, the path says where to connect. A name there is not resolved.
-            let hop = end.first_hop().filter(|_| !end.has_cema);
+            let hop = if end.has_cema { None } else { end.first_hop() };
             let hop = hop.and_then(|(host, port)| Some(SocketAddr::new(parse_ip(host)?, port)));
             // The addresses that are refused for RTP are refused for a connection, too.
             let address = hop.into_iter().chain(sdp.stream(index)?.rtp).find(|address| {

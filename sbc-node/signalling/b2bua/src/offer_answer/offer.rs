@@ -112,6 +112,8 @@ impl Media {
         }
         let is_guess = early_offer::is_answer_to_ours(cx, p);
         let guessed = if is_guess { early_offer::guess_codecs(sdp, p) } else { Default::default() };
+        // The order matters: the writer's codec policy and bandwidth limit, then the codecs that we add for
+        // transcoding, then the reader's policy and limit.
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
         self.admit_offer(sdp, p.from, p.writer)?;
         let added = self.add_codecs(cx, sdp, p);
@@ -123,6 +125,7 @@ impl Media {
         self.admit_offer(sdp, p.from.other(), p.reader)?;
         let Secured { securities, answers, mut refused } =
             if is_unprotected { Secured::default() } else { self.secure_offer(cx, sdp, p) };
+        // Guessed and added codecs go last, so that the reader prefers one that needs no transcoding.
         transcode::put_last(sdp, &guessed);
         match added {
             Ok(added) => {
@@ -149,6 +152,7 @@ impl Media {
         // Contact says.
         let ipv6 = p.reader.sdp.ipv6().unwrap_or_else(|| side_spec(p.reader).ipv6);
         p.reader.sdp.set_ipv6(Some(ipv6));
+        // Bind ports for each active stream, and remember every `m=` line for the check of the answer.
         let mut lines = SmallVec::new();
         for (index, stream) in sdp.streams().enumerate() {
             let ToAnswer { before, by_checks } = answers.get(index).copied().unwrap_or_default();
@@ -242,6 +246,7 @@ impl Media {
                 .is_some_and(|known| known.rtp.is_some() && known.rtp != remote.rtp)
             && p.from == Side::A;
         let mut kind = line.kind;
+        // The writer's new address takes effect only with the answer, so it is just checked and stored.
         if running || has_moved {
             kind = state.kind;
             cx.anchor.check(self.id, &remote)?;
@@ -267,10 +272,10 @@ impl Media {
         let reader_sdp = LegSdp::new(&p.reader.sdp);
         // In a click-to-dial the SBC stands in for a caller that has no session.
         let is_for_nobody = p.writer.sdp.is_stand_in() && p.writer.sdp.local().is_none();
+        let is_ours = p.role == Role::OurOffer || is_for_nobody;
         let way = OfferPath {
             // The protection demanded of the writer does not matter if the offer is ours.
-            demanded: demand::demanded(p.writer)
-                .filter(|_| p.role != Role::OurOffer && !is_for_nobody),
+            demanded: if is_ours { None } else { demand::demanded(p.writer) },
             // The target of a transfer cannot know the transferee's rollover counter (RFC 4568
             // §6.4.1), so it gets a stream and a key from the SBC.
             // A caller with one early dialog keeps its first key, whichever target answers.

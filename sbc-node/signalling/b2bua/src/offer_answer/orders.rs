@@ -55,6 +55,7 @@ pub(crate) fn relay_orders(
         let mut formats = orders.processings.iter().flat_map(|side| &side.formats);
         let has_opus = formats.any(|format| format.codec == AudioCodec::Opus);
         let events_differ = events_differ(legs, index, &orders.processings);
+        // If nothing needs the audio, default orders leave the stream in the kernel.
         if !(services.reads_audio || has_opus || events_differ || orders.converts()) {
             orders.processings = Default::default();
         }
@@ -68,7 +69,9 @@ pub(crate) fn relay_orders(
         }
         let sides = &mut orders.processings;
         for (side, wishes) in sides.iter_mut().zip(&services.sides) {
-            if let Some(policy) = wishes.policy.filter(|_| !side.formats.is_empty()) {
+            if let Some(policy) = wishes.policy
+                && !side.formats.is_empty()
+            {
                 policy.apply_to(side);
             }
         }
@@ -90,7 +93,7 @@ pub(crate) fn relay_orders(
 /// peers have made inactive.
 fn served_stream(legs: &[LegSdp<'_>; 2], audio: &[[Processing; 2]]) -> Option<usize> {
     let streams = audio.iter().enumerate();
-    // Side A of a click-to-dial is nobody.
+    // In a click-to-dial, side A has no SDP yet, so the formats of side B decide.
     let has_formats = |[a, b]: &[Processing; 2]| {
         !a.formats.is_empty() || (legs[0].ours().is_none() && !b.formats.is_empty())
     };
@@ -156,11 +159,12 @@ fn events_differ(legs: &[LegSdp<'_>; 2], index: usize, sides: &[Processing; 2]) 
 fn rewrite_events([a, b]: &mut [Processing; 2]) {
     let both_use_events = a.events.is_some() && b.events.is_some() && a.dtmf_form == b.dtmf_form;
     let shared = a.formats.iter().find(|format| b.formats.contains(format));
-    if let Some(&format) = shared.filter(|_| both_use_events) {
+    if both_use_events && let Some(&format) = shared {
         a.convert.push(media_types::Transcoding { from: format, to: format });
     }
 }
 
+/// Sets what the relay does with each side's DTMF, and the form in which each side receives it.
 fn add_dtmf(services: &AudioServices<'_>, events_differ: bool, sides: &mut [Processing; 2]) {
     let [Some(a), Some(b)] = services.sides.each_ref().map(|side| side.policy) else { return };
     for (side, wishes) in sides.iter_mut().zip(&services.sides) {
@@ -177,8 +181,8 @@ fn add_dtmf(services: &AudioServices<'_>, events_differ: bool, sides: &mut [Proc
     }
 }
 
-/// The SBC is the end of a peer's media while it makes that media, and on hold, when nobody does
-/// (GSMA IR.92 §3.2.4, RFC 6263 §4.3).
+/// Decides for each side whether the relay sends its own RTCP. It must while the SBC generates or transcodes
+/// the media, and on hold, when no media flows (GSMA IR.92 §3.2.4, RFC 6263 §4.3).
 fn add_rtcp(
     services: &AudioServices<'_>,
     legs: &[LegSdp<'_>; 2],
@@ -209,6 +213,7 @@ fn add_rtcp(
     }
 }
 
+/// Sets what each side hears from the relay: a prompt, or else music while it is on hold.
 fn add_playback(
     services: &AudioServices<'_>,
     legs: &[LegSdp<'_>; 2],

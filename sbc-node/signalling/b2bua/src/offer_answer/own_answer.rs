@@ -85,7 +85,9 @@ impl Media {
         rewrite.anchors.push(StreamAnchor::Relay { rtp, rtcp });
         rewrite.securities.resize(index, None);
         rewrite.securities.push(Some(Box::new(ours)));
-        if let Some(state) = self.indication.filter(|_| leg.peer.record_aware) {
+        if leg.peer.record_aware
+            && let Some(state) = self.indication
+        {
             sdp.set_attribute("record", state.as_str());
         }
         preconditions::complete(&mut sdp, leg, &asked);
@@ -135,7 +137,9 @@ impl<'s> OwnAnswer<'s> {
 
     /// Gives the accepted stream one codec, and telephone events.
     fn choose_formats(&mut self, leg: &Leg, target: Option<&TrunkConfig>) {
-        let (asked, index, config) = (&self.asked, self.index, &leg.trunk.config);
+        let asked = &self.asked;
+        let index = self.index;
+        let config = &leg.trunk.config;
         let Some(media) = self.sdp.media_mut().get_mut(index) else { return };
         let Some(offered) = asked.media().get(index) else { return };
         let fits = |codec: &Codec<'_>| asked.has_room_for(index, codec);
@@ -166,6 +170,8 @@ impl<'s> OwnAnswer<'s> {
         let (index, _) = best.ok_or(not_acceptable(""))?;
         let mut sdp = asked.clone();
         sdp.remove_session_attributes();
+        // RFC 3264 §6: the answer has every `m=` line of the offer. All are declined, and the chosen line then
+        // gets a port and a direction again.
         for (at, (media, stream)) in sdp.media_mut().iter_mut().zip(asked.streams()).enumerate() {
             let port = media.port();
             media.reject();
@@ -263,7 +269,10 @@ fn remove_unoffered(sdp: &mut Sdp<'_>, asked: &Sdp<'_>) {
 fn narrow_to(sdp: &mut Sdp<'_>, asked: &Sdp<'_>, [leg, other]: &[LegSdp<'_>; 2]) {
     let streams = asked.streams().zip(asked.media());
     for (index, (media, (theirs, offered))) in sdp.media_mut().iter_mut().zip(streams).enumerate() {
-        let Some(ours) = leg.our_direction(index).filter(|_| media.port() != 0) else { continue };
+        if media.port() == 0 {
+            continue;
+        }
+        let Some(ours) = leg.our_direction(index) else { continue };
         if !theirs.active && !offered.is_bundle_only() {
             media.reject();
             continue;

@@ -35,7 +35,8 @@ impl PeerNetwork {
         // Unless the trunk is symmetric, the next hop follows a Contact, which may name any host.
         let next_hop = own.symmetric.then(|| leg.hop.target.addr.ip());
         let seen = [leg.origin, leg.hop.flow.map(|flow| flow.remote.ip()), next_hop];
-        let peers = own.peers.iter().filter(|_| !own.users).map(|peer| peer.ip());
+        let peers = if own.users { &[] } else { &own.peers[..] };
+        let peers = peers.iter().map(|peer| peer.ip());
         let mut network = PeerNetwork {
             hosts: seen.into_iter().chain(peers).flatten().map(|ip| ip.to_canonical()).collect(),
             sources: own.sources.iter().map(|source| source.net).collect(),
@@ -58,6 +59,8 @@ impl PeerNetwork {
         network
     }
 
+    /// Whether the address is on the peer's side of the SBC, so that we may connect to it. The first rule that
+    /// applies decides.
     pub(super) fn has(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         // The relay's own policy decides about the ports of the SBC.
@@ -69,6 +72,7 @@ impl PeerNetwork {
             hosts.iter().any(|host| network.contains(*host))
         };
         let in_source = narrowest(&self.sources, address);
+        // A trunk on another interface claims the address with a longer prefix than this trunk does.
         if narrowest(&self.other_trunks, address) > in_source {
             return false;
         }

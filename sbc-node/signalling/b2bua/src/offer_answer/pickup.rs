@@ -46,6 +46,8 @@ impl Offers {
         let places = [of_a, place(&of_picker, b)?];
         let offers =
             Offers { of_caller, of_picker, place: of_a, has_caller_offered, swapped: None };
+        // The relay pairs streams by their `m=` index. If the audio is at different indexes, reorder the
+        // picker's lines, or else the caller's.
         if places[0] == places[1] {
             return Ok(offers);
         }
@@ -141,11 +143,15 @@ impl Media {
         (a, b): (&mut Leg, &mut Leg),
         Answers { offers, caller, picker }: Answers<'_>,
     ) -> Result<[Bytes; 2], Refusal> {
-        let mut first = self.first_answer(a).filter(|_| offers.has_caller_offered);
+        // `first_answer` also records the leg's payload types, so it runs in either case.
+        let first = self.first_answer(a);
+        let mut first = if offers.has_caller_offered { first } else { None };
         match offers.swapped {
             Some((Side::A, places)) => {
                 a.sdp.swap_lines(places);
-                first.iter_mut().for_each(|first| first.swap_lines(places));
+                if let Some(first) = &mut first {
+                    first.swap_lines(places);
+                }
             }
             Some((Side::B, places)) => b.sdp.swap_lines(places),
             None => {}

@@ -27,10 +27,12 @@ pub(crate) fn first_offer(invite: &Message, a: &Leg, b: Option<&Leg>) -> Option<
     offer.or(Some(first))
 }
 
-/// `None` if no stream of `first` has waited for the directions that it has in `last`. With `is_met`, those
-/// streams also state their reservation.
+/// The offer `first`, in which each stream that was waiting for its preconditions also has the directions that
+/// it has in `last`. With `is_met`, those streams state that their resources are reserved. `None` if nothing
+/// changes.
 fn activated(first: &[u8], last: &[u8], is_met: bool) -> Option<Bytes> {
-    let (first, last) = (Sdp::parse(first).ok()?, Sdp::parse(last).ok()?);
+    let first = Sdp::parse(first).ok()?;
+    let last = Sdp::parse(last).ok()?;
     let mut offer = first.clone();
     for (index, (media, was)) in offer.media_mut().iter_mut().zip(first.streams()).enumerate() {
         let Some(table) = media.preconditions().filter(|it| !it.is_writer_ready()) else {
@@ -78,7 +80,10 @@ pub(super) fn complete(sdp: &mut Sdp<'_>, leg: &Leg, theirs: &Sdp<'_>) {
         return;
     }
     for (media, asked) in sdp.media_mut().iter_mut().zip(theirs.media()) {
-        let Some(mut table) = asked.preconditions().filter(|_| lacks_them(media)) else { continue };
+        let Some(mut table) = asked.preconditions() else { continue };
+        if !lacks_them(media) {
+            continue;
+        }
         // RFC 3312 §5.2: a new early dialog answers the first offer, but we know its later status.
         if leg.peer.preconditions == PeerPreconditions::Met && media.kind() == StreamKind::Audio {
             table = table.with_writer_ready();

@@ -43,8 +43,7 @@ impl Media {
     /// has the endpoint's formats.
     pub(crate) fn may_renumber(&self) -> bool {
         self.streams.iter().any(|stream| {
-            let (a, b) = (&stream.a, &stream.b);
-            a.continues_source || a.was_read || b.continues_source || b.was_read
+            [&stream.a, &stream.b].iter().any(|side| side.continues_source || side.was_read)
         })
     }
 
@@ -87,6 +86,8 @@ impl Media {
             is_answered: phase.up().is_some(),
             is_direct: self.direct.is_on,
         };
+        // The orders follow from the SDPs, unless services, a recording or a transfer can change them at any
+        // time.
         if self.ordered == Some(basis) && !basis.is_volatile {
             return;
         }
@@ -116,6 +117,7 @@ impl Media {
     }
 }
 
+/// The audio services that one side needs now: DTMF handling, a prompt, ringback and music on hold.
 fn wishes<'c>(
     media: &Media,
     phase: &Phase,
@@ -138,6 +140,7 @@ fn wishes<'c>(
     };
     let mut play = services.and_then(|services| services.play.clone());
     let transfer = phase.up().and_then(|up| up.transfer.as_ref());
+    // The transferee hears ringback while the target of the transfer rings.
     if transfer.is_some_and(|t| t.by != side && (180..200).contains(&t.notified)) {
         play = play.or_else(|| looped(&policy.ringback));
     }

@@ -29,6 +29,7 @@ impl Negotiator<'_> {
         if let Some(peers) = media.peers_without_relay(legs[0].1, legs[1].1) {
             let mut has_changed = false;
             let mut is_refused = false;
+            // Offer each peer the endpoints of the other peer.
             for ((side, leg), endpoints) in legs.iter_mut().zip(peers.iter().rev()) {
                 let Some(sdp) = pointed_at(leg, endpoints, &media.anchors(*side)) else { continue };
                 leg.sdp.propose(sdp);
@@ -42,6 +43,7 @@ impl Negotiator<'_> {
             }
             media.direct.changes = CHANGES_MAX;
         }
+        // The call needs the relay. If its media was direct, point both peers back at the relay.
         if !std::mem::take(&mut media.direct.is_on) {
             return;
         }
@@ -59,7 +61,10 @@ impl Negotiator<'_> {
 impl Media {
     /// The endpoints of the peers of A and B, if they can do without the relay.
     fn peers_without_relay(&self, a: &Leg, b: &Leg) -> Option<[Endpoints; 2]> {
-        let neighbours = Neighbours::of(a, b).filter(|_| self.direct.changes < CHANGES_MAX)?;
+        if self.direct.changes >= CHANGES_MAX {
+            return None;
+        }
+        let neighbours = Neighbours::of(a, b)?;
         let mut sides = self.streams.iter().flat_map(|stream| [&stream.a, &stream.b]);
         if !self.may_leave_relay(a, b) || !sides.all(is_only_forwarded) {
             return None;
@@ -94,7 +99,7 @@ fn is_only_forwarded(side: &StreamSide) -> bool {
     !side.is_protected && side.processing.as_deref().is_none_or(is_idle)
 }
 
-/// Has a re-INVITE sent if the peer lacks our SDP, and says whether it does.
+/// Schedules a re-INVITE if the peer has not been sent our revised SDP, and returns whether that is so.
 fn offer_revision(cx: &Cx<'_>, leg: &mut Leg) -> bool {
     let is_due = leg.sdp.revised().is_some() && !leg.sdp.is_sent();
     if is_due && !leg.moved {
@@ -104,7 +109,8 @@ fn offer_revision(cx: &Cx<'_>, leg: &mut Leg) -> bool {
     is_due
 }
 
-/// Our SDP on a leg with these endpoints; `None` if it has them. `anchors` are the relay's own.
+/// Our SDP on a leg, rewritten to name `endpoints`; `None` if it names them already. `anchors` are the relay's
+/// own ports, whose address stays in `o=`.
 fn pointed_at(
     leg: &Leg,
     endpoints: &[StreamAnchor],

@@ -57,6 +57,7 @@ impl Negotiator<'_> {
         b.sdp.remember();
         let is_shared = has_audio(a, b, false);
         let wait = if is_shared { NARROWING_WAIT } else { Duration::ZERO };
+        // Plan at most one offer in each step. When none is left, the review ends.
         if !review.has_asked_b
             && let Some(offer) = better_offer(b, a, review.has_guessed)
         {

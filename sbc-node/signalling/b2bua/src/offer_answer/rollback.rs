@@ -9,7 +9,10 @@ use crate::media::Side;
 impl Media {
     /// Remembers the current state before an in-dialog offer is tried.
     pub(super) fn begin_offer(&mut self, a: &mut Leg, b: Option<&mut Leg>) {
-        [Some(a), b].into_iter().flatten().for_each(|leg| leg.sdp.remember());
+        a.sdp.remember();
+        if let Some(b) = b {
+            b.sdp.remember();
+        }
         let renegotiation = Renegotiation { streams: self.streams.clone(), offer: None };
         self.round = Round::InDialog(Box::new(renegotiation));
     }
@@ -24,8 +27,12 @@ impl Media {
         let Round::InDialog(before) = &mut self.round else { return };
         let streams = std::mem::take(&mut before.streams);
         self.round = Round::Idle;
-        [Some(&mut *a), b.as_deref_mut()].into_iter().flatten().for_each(|leg| leg.sdp.roll_back());
+        a.sdp.roll_back();
+        if let Some(b) = &mut b {
+            b.sdp.roll_back();
+        }
         for index in 0..self.streams.len() {
+            // A stream that had ports before the offer is restored. One that the offer added is dropped.
             let was_on = |old: &&StreamState| old.a.local.is_some() || old.b.local.is_some();
             let restored = match streams.get(index).filter(was_on) {
                 Some(old) => self.restore(cx, index, old),
@@ -47,7 +54,7 @@ impl Media {
         for (side, old_side) in [(Side::A, &old.a), (Side::B, &old.b)] {
             let Some(state) = self.streams.get_mut(index) else { return Ok(()) };
             let changed = state.kind != old.kind || state.side(side).spec != old_side.spec;
-            if let Some(spec) = old_side.spec.filter(|_| changed) {
+            if changed && let Some(spec) = old_side.spec {
                 self.bind(cx, index, old.kind, side, spec)?;
             }
             if let Some(remote) = old_side.remote {

@@ -342,7 +342,11 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
     let own_hosts = own_hosts(writer);
     let mut latch = if is_msrp { Latch::Off } else { writer.trunk.config.latch };
     let mut rtp = stream.rtp.filter(real);
-    if let Some(port) = stream.named_port().filter(|_| !by_checks && !is_msrp) {
+    // `c=` has a host name instead of an address. We do not resolve it.
+    if !by_checks
+        && !is_msrp
+        && let Some(port) = stream.named_port()
+    {
         let host = own_hosts.into_iter().flatten().next().unwrap_or(writer.hop.target.addr.ip());
         rtp = Some(SocketAddr::new(host_for_name(latch, host), port));
     }

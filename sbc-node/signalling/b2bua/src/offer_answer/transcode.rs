@@ -205,7 +205,9 @@ fn answer_codecs(
     let foreign = answered.iter().filter(|codec| !offered.iter().any(|o| o.is_same(codec)));
     let foreign: SmallVec<[u8; 4]> = foreign.map(|codec| codec.payload).collect();
     if foreign.len() < answered.len() {
-        foreign.into_iter().for_each(|payload_type| media.remove_format(payload_type));
+        for payload_type in foreign {
+            media.remove_format(payload_type);
+        }
         return false;
     }
     let Some(theirs) = media.audio_codecs().first().copied() else { return false };
@@ -251,9 +253,9 @@ pub(super) fn answer_with_cheapest(
     true
 }
 
-/// Replaces all formats of `media` by a codec of `asked` in which the SBC plays its own audio. The offerer may
-/// keep that codec for the call, so it is the best one opposite those that the trunk of the `target` names, and
-/// otherwise the first. Returns `false` if there is none.
+/// Replaces all formats of `media` by one codec of the offer `asked`, in which the SBC plays its own audio. The
+/// offerer may keep that codec for the whole call, so the choice considers the codecs that the `target` trunk
+/// allows or transcodes to. Returns `false` if the SBC supports no offered codec.
 pub(super) fn answer_with_own(
     media: &mut Media<'_>,
     asked: &Media<'_>,
@@ -272,6 +274,8 @@ pub(super) fn answer_with_own(
     }
     let is_other_narrow = expected.first().is_some_and(|codec| is_narrow(*codec));
     let best = own.min_by_key(|(format, codec)| {
+        // Prefer in this order: a codec that fits the bandwidth, the trunk's `prefer` list, a codec that the
+        // target is expected to have, and the codec that is cheapest to transcode.
         let is_converted = !expected.iter().any(|it| it.has_payloads_of(*codec));
         let cost = is_converted.then(|| rank(*codec, is_other_narrow));
         (!fits(format), policy.rank(codec.name(), format.clock_hz), cost)

@@ -51,7 +51,7 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
     offer.resume();
     let sdps = LegSdp::new(&leg);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
-        // They were about the call that the transferee leaves, and it will report no further status.
+        // The preconditions belonged to the call that the transferee leaves, and it will not update them.
         media.remove_preconditions();
         // A stream that was declined has no ports that the leg could take along.
         match sdps.stream(index) {
@@ -78,11 +78,15 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
             }
         }
         // Any other codec than those of a fixed session would be transcoded.
-        if let Some(stream) = sdps.stream(index).filter(|_| leg.is_fixed()) {
+        if leg.is_fixed()
+            && let Some(stream) = sdps.stream(index)
+        {
             let agreed = formats::arriving(stream);
             let others = media.media_codecs().into_iter().filter(|c| !formats::has(&agreed, c));
             let others: Vec<u8> = others.map(|codec| codec.payload).collect();
-            others.into_iter().for_each(|payload| media.demote_codec(payload));
+            for payload in others {
+                media.demote_codec(payload);
+            }
         }
     }
     leg.cover_codecs(&mut offer, leg.remote());
@@ -163,6 +167,7 @@ pub(crate) fn is_audible(a: &Negotiation, b: &Negotiation) -> bool {
 /// the kind of each stream that goes on.
 pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Option<StreamKind>> {
     let offers = legs.each_ref().map(|leg| offer_of(leg).unwrap_or_default());
+    // Without the relay, each peer is simply offered the other peer's SDP.
     if !is_anchored {
         for (leg, offer) in legs.into_iter().zip(offers.into_iter().rev()) {
             leg.sdp.revise(offer, Revision::Own);
@@ -171,11 +176,15 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
     }
     let former = legs.each_ref().map(|leg| leg.sdp.clone());
     let sdps = former.each_ref().map(LegSdp::new);
+    // The codecs that each peer has ever listed and its trunk allows. A fixed session has only its agreed
+    // codecs.
     let named = [0, 1].map(|at| {
         let mut named = Sdp::parse(&offers[at]).ok()?;
         apply_codecs(&mut named, &legs[at].trunk.config.codecs);
         for (index, media) in named.media_mut().iter_mut().enumerate() {
-            if let Some(stream) = sdps[at].stream(index).filter(|_| former[at].is_fixed()) {
+            if former[at].is_fixed()
+                && let Some(stream) = sdps[at].stream(index)
+            {
                 formats::retain(media, &formats::arriving(stream));
             }
         }
@@ -195,7 +204,9 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
         ours.resume();
         leg.sdp.note_two_way();
         // The other peer is offered a session off hold. If this one stays on hold, that is a change.
-        if let Some(mut theirs) = sdps[at].theirs().filter(|_| !leg.sdp.is_fixed()).cloned() {
+        if !leg.sdp.is_fixed()
+            && let Some(mut theirs) = sdps[at].theirs().cloned()
+        {
             theirs.resume();
             if Some(&theirs) != sdps[at].theirs() {
                 leg.sdp.remember();
@@ -230,6 +241,7 @@ fn choose_codecs(
         Some(in_force.cloned().unwrap_or_else(|| named.format(&own)))
     };
     let of_a = named[0].as_ref()?.media().get(index)?.media_codecs();
+    // Look for a codec that both peers have listed, first among the codecs in use.
     let mut candidates = b.iter().chain(&a).map(Format::codec).chain(of_a);
     let shared = candidates.find_map(|codec| {
         let both = [format_on(0, &codec)?, format_on(1, &codec)?];
@@ -338,6 +350,7 @@ impl Negotiator<'_> {
         let Ok(offered) = Sdp::parse(&offer) else { return false };
         let Some(index) = fitting_audio(&sdps, &offered) else { return false };
         let ours = without_lost_streams(&sdps, &offered).unwrap_or_else(|| former.ours.clone());
+        // Turn the refused offer into a proposal and withdraw it. That puts our former SDP back into force.
         leg.sdp.revise(offer.clone(), Revision::Proposal(ours));
         leg.sdp.withdraw();
         leg.sdp.receive_answer(former.theirs.clone());

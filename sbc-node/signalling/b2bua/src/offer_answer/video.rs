@@ -44,7 +44,8 @@ pub(super) fn restore_numbers(sdp: &mut Sdp<'_>, securities: &Securities, p: &Pa
             continue;
         };
         let mut pairs = ours.numbers_in(readers);
-        let (codecs, known) = (media.codecs(), ours.codecs());
+        let codecs = media.codecs();
+        let known = ours.codecs();
         let is_repeated = |number: u8| {
             codecs.iter().any(|it| {
                 it.payload == number && known.iter().any(|k| k.payload == number && k.is_same(it))
@@ -56,6 +57,7 @@ pub(super) fn restore_numbers(sdp: &mut Sdp<'_>, securities: &Securities, p: &Pa
         let mut numbers: Vec<u8> = codecs.iter().map(|codec| new_number(codec.payload)).collect();
         numbers.sort_unstable();
         numbers.dedup();
+        // Renumber only if no two formats would end up with the same payload type.
         if numbers.len() == codecs.len() {
             media.renumber_video(&pairs);
         }
@@ -75,6 +77,7 @@ pub(super) fn make_numbers_unique(sdp: &mut Sdp<'_>, group: &[usize], leg: &Nego
     let mut free = (96..=127).chain(35..=63).filter(|number| !used.contains(number));
     let is_video =
         |index: &usize| sdp.media().get(*index).is_some_and(|it| it.kind() == StreamKind::Video);
+    // Audio comes first, so it keeps its payload types and only video is renumbered.
     let mut order = group.to_vec();
     order.sort_by_key(is_video);
     let mut meanings = Vec::new();
