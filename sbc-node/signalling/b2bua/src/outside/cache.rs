@@ -86,6 +86,7 @@ pub fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool {
         respond(cx, incoming.server, &incoming.flow, incoming.message, &unavailable());
         return true;
     };
+    // RFC 3261 §10.2.4: a refresh keeps the Call-ID of its registration, with a higher CSeq.
     let before = cx.users.registrar.as_ref().and_then(|r| r.upstream(&checked, policy.mode));
     let (call_id, cseq) = match before {
         Some(before) => (before.call_id, before.cseq),
@@ -117,7 +118,10 @@ pub fn withdraw(cx: &mut Cx<'_>, aor: &str, upstream: Upstream, left: usize) {
     let trunk = cx.env.routing.table().trunk_by_name(&policy.trunk).cloned();
     let needless = policy.mode == UpstreamMode::Aor && left > 0;
     let over = upstream.until_ms <= cx.unix_ms() || cx.users.cache.pending.len() >= PENDING_MAX;
-    let Some(trunk) = trunk.filter(|_| !needless && !over) else { return };
+    if needless || over {
+        return;
+    }
+    let Some(trunk) = trunk else { return };
     // An IMS core takes no REGISTER without the phone's password.
     if trunk.config.ims().is_some() {
         return;
@@ -129,7 +133,8 @@ pub fn withdraw(cx: &mut Cx<'_>, aor: &str, upstream: Upstream, left: usize) {
     begin(cx, Pending::new(origin, aor.into(), policy, trunk, call_id, cseq, 0));
 }
 
-/// Takes from a device the identities that the core has ended by itself, and with the last its binding.
+/// The IMS core has deregistered these identities of a device. Removes them, and removes the binding if no
+/// identity is left.
 pub fn deregistered(cx: &mut Cx<'_>, aor: &str, device: u64, identities: &[Box<str>]) {
     let Some(registrar) = &mut cx.users.registrar else { return };
     if registrar.end_identities(cx.now, aor, device, identities) {
@@ -204,6 +209,7 @@ fn own_hint(cx: &Cx<'_>) -> ShardHint {
     ShardHint(cx.env.node.shard())
 }
 
+/// Stores a REGISTER that is to be forwarded, and starts with the first usable peer of the trunk.
 fn begin(cx: &mut Cx<'_>, mut pending: Pending) {
     pending.serial = cx.users.cache.next_serial();
     let index = cx.users.cache.insert(pending);
@@ -254,6 +260,7 @@ pub fn resolved(
     true
 }
 
+/// Sends the REGISTER to the next resolved address of the current peer, or else goes on to the next peer.
 fn next_target(cx: &mut Cx<'_>, index: usize) {
     loop {
         let Some(pending) = cx.users.cache.pending.get_mut(index) else { return };
@@ -305,6 +312,7 @@ fn ask(
         .header(HeaderName::CallId, &*pending.call_id)
         .header(HeaderName::CSeq, format_args!("{} REGISTER", pending.cseq));
     match &pending.origin {
+        // RFC 3261 §10.2.3: a REGISTER without Contact only fetches the bindings.
         RegisterOrigin::Own { what: Own::Ask, .. } => {}
         RegisterOrigin::Own { contact, what } => {
             let seconds = if *what == Own::Renew { pending.expires_s } else { 0 };
@@ -317,8 +325,10 @@ fn ask(
             // The contacts of the request come first, in their order.
             let mut written = message.values(HeaderName::Contact);
             for (contact, seconds) in registrar.mapped(checked, mode, &at, pending.expires_s) {
-                let tags = written.next().filter(|_| is_ims).map(ims::feature_tags);
-                let tags = tags.unwrap_or_default();
+                let tags = match written.next() {
+                    Some(original) if is_ims => ims::feature_tags(original),
+                    Some(_) | None => String::new(),
+                };
                 out.header(
                     HeaderName::Contact,
                     format_args!("<{contact}>;expires={seconds}{tags}"),
@@ -386,6 +396,8 @@ pub fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> bool {
     true
 }
 
+/// Handles the core's response to a forwarded REGISTER (`own` is `None`), or to a REGISTER that the SBC has
+/// originated.
 fn response(cx: &mut Cx<'_>, index: usize, message: &Message) {
     let status = message.status().unwrap_or(0);
     let own = match cx.users.cache.pending.get(index).map(|p| &p.origin) {
@@ -396,6 +408,7 @@ fn response(cx: &mut Cx<'_>, index: usize, message: &Message) {
     match (status, own) {
         (..200, _) => {}
         (408 | 503, _) => next_target(cx, index),
+        // These two guards send the REGISTER again. If they cannot, the response is final.
         (401 | 407, Some(_)) if answer(cx, index, message) => {}
         (423, None | Some(Own::Renew)) if lengthen(cx, index, message) => {}
         (_, Some(Own::Withdraw)) => {
@@ -415,9 +428,10 @@ fn response(cx: &mut Cx<'_>, index: usize, message: &Message) {
 fn answer(cx: &mut Cx<'_>, index: usize, message: &Message) -> bool {
     let cnonce = format!("{:016x}", cx.ids().rng().next_u64());
     let Some(pending) = cx.users.cache.pending.get_mut(index) else { return false };
-    let Some(target) = pending.target.filter(|_| pending.challenges < CHALLENGES_MAX) else {
+    if pending.challenges >= CHALLENGES_MAX {
         return false;
-    };
+    }
+    let Some(target) = pending.target else { return false };
     let Some(mut found) = answer_for(&pending.trunk, message, pending.challenges) else {
         return false;
     };
@@ -524,7 +538,7 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
     // An IMS core challenges each refresh again, and does not call the former nonce stale.
     let is_refresh = is_ims_phone && status == 401;
     let is_wrong = !is_refresh && refused_credentials(message).is_some_and(has_guess);
-    if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| is_wrong) {
+    if is_wrong && let Some(guard) = &cx.env.config.guard {
         let key = (&checked.aor, login_of(&request));
         guard.credentials_refused(cx.now, flow.remote.ip(), Some(&request), message, key);
     }
@@ -571,7 +585,9 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
         RegisterOrigin::Own { contact, what } => {
             // It is still unknown whether the core has the contact, so the phone's next refresh is
             // forwarded.
-            if let Some(registrar) = cx.users.registrar.as_mut().filter(|_| what == Own::Ask) {
+            if what == Own::Ask
+                && let Some(registrar) = &mut cx.users.registrar
+            {
                 registrar.doubt(&pending.aor, &contact);
             }
             return cx.users.cache.renewals.give_up(&pending.policy.trunk);
@@ -672,6 +688,8 @@ fn respond(
     data
 }
 
+/// Packs the slot and serial number of a pending REGISTER into one id. The serial number exposes a late answer
+/// to an earlier attempt.
 fn name(index: usize, serial: u32) -> u64 {
     u64::from(serial) << 32 | (index as u64 & u64::from(u32::MAX))
 }

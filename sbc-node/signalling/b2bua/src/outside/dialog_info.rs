@@ -49,6 +49,8 @@ pub(super) fn for_reader(body: &[u8], reader: &Reader<'_>) -> String {
 }
 
 impl Reader<'_> {
+    /// Copies an XML document tag by tag, without its comments and the elements in [`LEFT_OUT`], and with
+    /// addresses and Call-IDs hidden. `None` if a tag, a comment or an omitted element does not end.
     fn rewrite(&self, text: &str) -> Option<String> {
         let mut out = String::with_capacity(text.len() + text.len() / 4);
         let mut rest = text;

@@ -69,6 +69,7 @@ impl Relay {
             return Vec::new();
         };
         let is_user = |aor: &str| config.users.knows(aor) && !config.queues.serves(aor);
+        // Each member gets a copy of the plan with itself as the only target.
         let branch = |member: &str| {
             let member = UserId::new(config.users.resolve(member));
             let mut plan = self.plan.clone();
@@ -153,6 +154,7 @@ impl Relays {
         refusal::refuse(cx, incoming, &refusal);
     }
 
+    /// Checks and routes a request, stores its state, and sends it to its first target.
     fn relay(
         &mut self,
         cx: &mut Cx<'_>,
@@ -166,6 +168,7 @@ impl Relays {
         if cx.env.node.is_draining || self.slots.len() >= cx.env.config.calls.max_relays {
             return Err(Refuse::with(503, "", HeaderName::RetryAfter, retry()));
         }
+        // RFC 3261 §8.2.2.2: the same request has already arrived by another path.
         if incoming.merged {
             return Err(Refuse::new(482, ""));
         }
@@ -226,11 +229,14 @@ impl Relays {
         Ok(())
     }
 
+    /// The relay in slot `index`. `number` tells it from a later relay that reuses the slot.
     fn get(&mut self, index: u32, number: u32) -> Option<&mut Relay> {
         self.slots.get_mut(index as usize).map(|r| &mut **r).filter(|r| r.number == number)
     }
 
-    /// Tries the next address or target, or answers with the last failure.
+    /// Sends the request to its next destination: the next resolved address, else the user's next contact, else
+    /// the next target of the route. Returns early while a DNS query or location lookup is pending. When
+    /// nothing is left, answers with the last failure.
     fn next(&mut self, cx: &mut Cx<'_>, index: usize) {
         loop {
             let Some(relay) = self.slots.get_mut(index) else { return };
@@ -273,6 +279,7 @@ impl Relays {
             };
             relay.hop = relay.next_hop;
             relay.next_hop += 1;
+            // The target is a registered user, so look up its contacts. Without any, the response is 480.
             if hop.trunk.config.users {
                 relay.failure.get_or_insert(480);
                 let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
@@ -320,8 +327,10 @@ impl Relays {
         let Some(relay) = self.slots.get_mut(index) else { return };
         relay.devices = receivers.len();
         let parent = Some((u32::try_from(index).unwrap_or(u32::MAX), relay.number));
-        let (pending, request) = (relay.pending.again(), relay.request.clone());
-        let (from, user) = (relay.from.clone(), relay.user.clone());
+        let pending = relay.pending.again();
+        let request = relay.request.clone();
+        let from = relay.from.clone();
+        let user = relay.user.clone();
         let mut branches = Vec::with_capacity(receivers.len());
         for (plan, contact) in receivers {
             self.last = self.last.wrapping_add(1);
@@ -410,7 +419,10 @@ impl Relays {
     /// A response to a request that we passed on.
     pub fn response(&mut self, cx: &mut Cx<'_>, index: u32, number: u32, message: &Message) {
         let status = message.status().unwrap_or(500);
-        let Some(relay) = self.get(index, number).filter(|_| status >= 200) else { return };
+        if status < 200 {
+            return;
+        }
+        let Some(relay) = self.get(index, number) else { return };
         let key = relay.subscription;
         if matches!(status, 401 | 407) && authorize(cx, relay, index, message) {
             if let Some(key) = key {
@@ -438,7 +450,10 @@ impl Relays {
     /// A forwarded request got no answer, or could not be sent.
     pub(crate) fn failed(&mut self, cx: &mut Cx<'_>, index: u32, number: u32) {
         let Some(relay) = self.get(index, number) else { return };
-        if let Some(dest) = relay.dest.filter(|_| relay.contact.is_none()) {
+        // Only a trunk's server is marked as silent, not a registered phone.
+        if relay.contact.is_none()
+            && let Some(dest) = relay.dest
+        {
             cx.env.routing.servers().note_silence(cx.now, Server::at(&dest));
         }
         // A sender that can be told learns that its text is too long (RFC 7572 §6). Any other text is stored or
@@ -457,6 +472,7 @@ impl Relays {
         }
         let pending = &relay.pending;
         let hint = cx.ids().hints().of_call_id(pending.request.call_id().unwrap_or("").as_bytes());
+        // A 2xx to a SUBSCRIBE or REFER confirms the subscription, and gives our To tag for it.
         let accepted = match (relay.subscription, message) {
             (Some(key), Some(message)) if status < 300 => {
                 self.subscriptions.accepted(cx, key, message)
@@ -470,7 +486,9 @@ impl Relays {
         let called = relay.plan.targets.get(relay.hop).filter(|hop| hop.trunk.config.users);
         let is_taken = status < 300;
         let is_offline = status == 480 && message.is_none();
-        if let Some(to) = called.filter(|_| is_taken || is_offline) {
+        if (is_taken || is_offline)
+            && let Some(to) = called
+        {
             let Relay { request, from, plan, .. } = &*relay;
             if served::relayed(cx, &served::Relayed { pending, request, from, plan, to, is_taken })
             {
@@ -552,7 +570,8 @@ fn send(
     let callee = users::callee(cx, request, &relay.plan, hop);
     let (mut dialog, mut route) = outgoing_dialog(cx, hint, request, hop, callee.as_ref(), target)?;
     ims::address_dialog(&mut dialog, request, &relay.from.config, hop);
-    // The sender has no say in this one.
+    // The charging id is the Call-ID that we generated, taken before a MESSAGE replaces it with one derived
+    // from the sender's.
     let icid = dialog.call_id.clone();
     let trunks = (&relay.from.config, &hop.trunk.config);
     if let Some(call_id) = ims::message_id(cx.ids().hints(), request, trunks) {
@@ -626,7 +645,7 @@ fn send(
     let whom = Recipient::trunk(&hop.trunk);
     // The text of a gateway inside the process is a MESSAGE of the SBC itself.
     let is_own = *method == Method::Message && relay.pending.flow.local == INTERNAL;
-    let phone = relay.contact.as_ref().filter(|_| is_own);
+    let phone = if is_own { relay.contact.as_ref() } else { None };
     let phone = phone.map(|contact| WatcherRoute::of_contact(contact, &target));
     // The silence of an app more likely means that it sleeps, and then the text is stored for it.
     let is_app = relay.contact.as_ref().is_some_and(|it| PushTarget::of(&it.uri).is_some());

@@ -63,7 +63,8 @@ impl ReturnPath {
         Some(ReturnPath { trunk, name, user: user_of_return_path(value) })
     }
 
-    /// The plan for a receipt. It passes no route, because a route would follow the number.
+    /// The plan that sends a receipt to the sender's trunk or user. It bypasses the routes, which would go by
+    /// the number. Fails with 404 if the sender no longer exists.
     pub(super) fn plan(
         &self,
         cx: &mut Cx<'_>,

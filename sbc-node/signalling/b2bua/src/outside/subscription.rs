@@ -117,7 +117,8 @@ impl Subscriptions {
         if self.slots.len() >= policy.max_subscriptions || held >= policy.max_user_subscriptions {
             // All phones subscribe at once after a power cut. A random Retry-After spreads their
             // retries.
-            let (least, most) = (policy.retry_after_s, policy.retry_after_s.saturating_mul(6));
+            let least = policy.retry_after_s;
+            let most = least.saturating_mul(6);
             let retry = cx.ids().rng().random_range(least..=most).to_string();
             cx.env.stats.subscriptions_refused += 1;
             let reason = "Too Many Subscriptions";
@@ -186,6 +187,7 @@ impl Subscriptions {
         self.slots.get_mut(index as usize).map(|s| &mut **s)
     }
 
+    /// The subscription with this key; `None` if it has ended, even if another one has reused its slot.
     fn checked(&mut self, key: SubKey) -> Option<&mut Subscription> {
         self.get(key.index).filter(|s| s.number == key.number)
     }
@@ -272,7 +274,12 @@ impl Subscriptions {
         }
         let fits = forks.len() < cx.env.config.calls.max_forks
             && self.slots.len() < cx.env.config.calls.max_subscriptions;
-        let first = self.get(base).filter(|_| fits)?;
+        if !fits {
+            return None;
+        }
+        // RFC 6665 §4.1.4: a further notifier has answered a forked SUBSCRIBE. It gets a copy of both dialogs,
+        // with a new tag towards the subscriber.
+        let first = self.get(base)?;
         let hint = first.hint;
         let refer = first.refer;
         let password = first.password;
@@ -341,6 +348,7 @@ impl Subscriptions {
             return Ok(());
         }
         let mut moved = false;
+        // A peer behind NAT is reached at the source of its latest request.
         if leg.trunk.config.symmetric {
             let before = leg.hop.target.addr;
             leg.move_to(wire::hop_of_flow(&pending.flow));
@@ -388,6 +396,8 @@ impl Subscriptions {
         }
     }
 
+    /// Writes a request of side `from` in the other side's dialog and sends it, or answers it with an error.
+    /// With `again`, the request has already waited or failed once, and is not retried.
     fn send_on(
         &mut self,
         cx: &mut Cx<'_>,
@@ -441,7 +451,8 @@ impl Subscriptions {
         let body = reg_event::notified(cx, &message, &writer.config, (leg, &host));
         let body = body.or_else(|| crossing_body(cx, &message, &host, subscribed));
         let data = finish_with_body(out, body);
-        let (dest, conn) = (wire::destination(&leg.hop), leg.connection());
+        let dest = wire::destination(&leg.hop);
+        let conn = leg.connection();
         let purpose = Purpose::Subscription { index, number: sub_number, exchange: number };
         let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout: None };
         if cx.send(Recipient::trunk(&reader), sent).is_none() {
@@ -452,7 +463,9 @@ impl Subscriptions {
         subscription.used = cx.now;
         let exchange = SubscriptionRequest { number, to, method, pending, again, conn };
         subscription.exchanges.push(exchange);
-        if let Some(state) = message.header(HeaderName::SubscriptionState).filter(|_| to == Side::A)
+        // A NOTIFY's Subscription-State ends the subscription, or states its remaining lifetime.
+        if to == Side::A
+            && let Some(state) = message.header(HeaderName::SubscriptionState)
         {
             let (state, params) = state.split_once(';').unwrap_or((state, ""));
             let left = crate::sip::Params(params).get("expires").and_then(|s| s.parse().ok());
@@ -468,7 +481,10 @@ impl Subscriptions {
     /// A response to a request that was passed on.
     pub fn response(&mut self, cx: &mut Cx<'_>, key: SubKey, exchange: u16, message: &Message) {
         let status = message.status().unwrap_or(500);
-        let Some(subscription) = self.checked(key).filter(|_| status >= 200) else { return };
+        if status < 200 {
+            return;
+        }
+        let Some(subscription) = self.checked(key) else { return };
         let Some(at) = subscription.exchanges.iter().position(|e| e.number == exchange) else {
             return;
         };
@@ -502,13 +518,15 @@ impl Subscriptions {
         self.sweep(cx, key.index);
     }
 
-    /// A request that was passed on got no answer.
+    /// A request that was passed on has timed out, or could not be sent (`status` 503). After a lost connection
+    /// it is sent once more; otherwise its sender gets an error.
     pub(crate) fn failed(&mut self, cx: &mut Cx<'_>, key: SubKey, exchange: u16, status: u16) {
         let Some(subscription) = self.checked(key) else { return };
         let Some(at) = subscription.exchanges.iter().position(|e| e.number == exchange) else {
             return;
         };
         let done = subscription.exchanges.swap_remove(at);
+        // The peer has reconnected since the request was sent, so the failure concerns only the old connection.
         if subscription.leg_mut(done.to).is_some_and(|leg| leg.is_rebound_since(done.conn)) {
             if status == 503 && !done.again {
                 return self.send_on(cx, key.index, done.to.other(), done.pending, true);
@@ -529,6 +547,7 @@ impl Subscriptions {
                 return;
             }
         } else if done.method == Method::Notify {
+            // RFC 6665 §4.2.2: a NOTIFY that times out ends the subscription.
             self.ends(key.index);
         }
         cx.answer_pending(
@@ -597,13 +616,15 @@ impl Subscriptions {
         subscription.timer = Some(cx.arm(at, key, CallTimer::Subscription));
     }
 
+    /// Marks a subscription as over. `sweep` removes it once no request is under way.
     fn ends(&mut self, index: u32) {
         if let Some(subscription) = self.get(index) {
             subscription.over = true;
         }
     }
 
-    /// The subscription has expired without being renewed.
+    /// Handles the timer of a subscription: it has expired without a renewal, or it may be idle and can be
+    /// evicted from memory.
     pub(crate) fn timer(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         let Some(subscription) = self.get(key.index) else { return };
         if u64::from(subscription.number) != key.id.0 {
@@ -631,6 +652,7 @@ impl Subscriptions {
         }
     }
 
+    /// Removes a subscription with its timer, its replicated row, its count for the user, and its tags.
     fn remove(&mut self, cx: &mut Cx<'_>, index: u32) {
         let Some(mut gone) = self.slots.try_remove(index as usize) else { return };
         cx.disarm(&mut gone.timer);

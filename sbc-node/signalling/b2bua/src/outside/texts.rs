@@ -47,6 +47,7 @@ pub(super) fn admit(
     })))
 }
 
+/// The prepaid account that pays for a text: the sending user's, or else the trunk's.
 fn payer(cx: &Cx<'_>, by: &Originator, request: &Message) -> Payer {
     let registrar = cx.env.config.registrar.as_ref().zip(cx.users.registrar.as_ref());
     let accounts = Accounts { table: cx.env.routing.table(), registrar };
@@ -56,7 +57,8 @@ fn payer(cx: &Cx<'_>, by: &Originator, request: &Message) -> Payer {
         internationalise(&mut request, trunk, Field::ALL);
         return accounts.of_trunk(trunk, &request);
     };
-    // `auth` may challenge calls, and leave MESSAGE open.
+    // `auth` may challenge only calls, and not MESSAGE. An unverified sender is not charged to the user in its
+    // From.
     if !trunk.trusted && by.caller_id().asserted.is_none() {
         return Payer::default();
     }

@@ -62,6 +62,7 @@ pub(super) fn write_phone(out: &mut Builder, register: &Message) {
         let mark =
             if is_placeholder(line) { "" } else { ", integrity-protected=\"ip-assoc-pending\"" };
         let line = without(line, &[PROTECTED]);
+        // Drop credentials that still contain the parameter in a form that we could not remove.
         if !mentions(&line, PROTECTED) {
             out.header(HeaderName::Authorization, (&*line, mark));
         }
@@ -126,7 +127,9 @@ pub(super) fn registration(ok: &Message, aor: &str) -> Arc<ImsRegistration> {
 
 /// Tells a phone its identities.
 pub(super) fn associate(answer: &mut RegistrarReply, registration: Option<&ImsRegistration>) {
-    if let Some(registration) = registration.filter(|_| answer.status == 200) {
+    if answer.status == 200
+        && let Some(registration) = registration
+    {
         answer.headers.push((HeaderName::PAssociatedUri, registration.identities.join(", ")));
     }
 }

@@ -191,7 +191,10 @@ fn policy_of(cx: &Cx<'_>, aor: &str) -> Option<Arc<UpstreamPolicy>> {
 fn register(cx: &mut Cx<'_>, what: Own, aor: &str, upstream: Upstream) {
     let Some(policy) = policy_of(cx, aor) else { return };
     let trunk = cx.env.routing.table().trunk_by_name(&policy.trunk).cloned();
-    let Some(trunk) = trunk.filter(|_| is_here(cx, &policy, &upstream.contact)) else { return };
+    let Some(trunk) = trunk else { return };
+    if !is_here(cx, &policy, &upstream.contact) {
+        return;
+    }
     // An IMS core challenges every REGISTER, and each challenge costs a request to its HSS.
     if trunk.config.ims().is_some() {
         return;
@@ -248,6 +251,7 @@ pub(super) fn answered(cx: &mut Cx<'_>, pending: Pending, message: &Message) {
         cx.users.cache.renewals.unlisted = 0;
         return;
     }
+    // The core has accepted a renewal: store how long it now holds the contact.
     let granted_s = expiry_of(message, contact, pending.expires_s);
     let until_ms = match granted_s {
         0 => 0,
@@ -281,6 +285,7 @@ fn forgotten(cx: &mut Cx<'_>, pending: &Pending, contact: &str) {
     }
 }
 
+/// Whether a response of the core lists this contact (URI comparison of RFC 3261 §19.1.4).
 fn lists(message: &Message, contact: &str) -> bool {
     let Ok(ours) = crate::sip::UriRef::parse(contact) else { return false };
     let is_ours = |value: &str| {

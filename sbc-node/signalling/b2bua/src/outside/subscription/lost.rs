@@ -74,6 +74,7 @@ impl Subscriptions {
         Some(pending)
     }
 
+    /// Moves a leg to the NAT port or connection at which the registrar now knows its phone.
     fn take_contact(&mut self, cx: &mut Cx<'_>, key: SubKey, side: Side, found: &[LocatedContact]) {
         let Some(subscription) = self.checked(key) else { return };
         if side == Side::A && is_behind_nat(&subscription.a) {

@@ -40,7 +40,8 @@ impl Subscriptions {
             return;
         }
         let until_ms = subscription.row_until_ms.max(now_ms + 2 * life_ms + linger_ms);
-        (subscription.row_until_ms, subscription.moved) = (until_ms, false);
+        subscription.row_until_ms = until_ms;
+        subscription.moved = false;
         self.write(cx, index);
         self.wait(cx, index);
     }
@@ -124,11 +125,13 @@ impl Subscriptions {
             return;
         }
         let password = record.password.or_else(|| revocation::current_password(cx, &a));
+        // The row does not count the requests sent since it was written, so our CSeq jumps by its age.
         let ticks = now_ms.saturating_sub(record.written_ms) / CSEQ_TICK_MS;
         let step = u32::try_from(ticks).unwrap_or(u32::MAX).saturating_add(CSEQ_STEP);
         a.dialog = InviteDialog::restored(&record.a.dialog, step, None, cx.now);
         b.dialog = InviteDialog::restored(&record.b.dialog, step, None, cx.now);
-        let tags = (a.dialog.local_tag.clone(), b.dialog.local_tag.clone());
+        let a_tag = a.dialog.local_tag.clone();
+        let b_tag = b.dialog.local_tag.clone();
         let key = self.insert(cx, ShardHint(record.shard_hash), a, password, None);
         let Some(subscription) = self.get(key.index) else { return };
         subscription.b = Some(b);
@@ -136,8 +139,8 @@ impl Subscriptions {
         // The row of an earlier release is written again, with the password.
         subscription.moved = password != record.password;
         subscription.heard_ms = record.written_ms;
-        self.tags.insert(tags.0, (key.index, Side::A));
-        self.tags.entry(tags.1).or_insert((key.index, Side::B));
+        self.tags.insert(a_tag, (key.index, Side::A));
+        self.tags.entry(b_tag).or_insert((key.index, Side::B));
         let left_s = (record.until_ms - now_ms) / 1_000;
         self.lives(cx, key.index, u32::try_from(left_s).unwrap_or(LIFETIME_MAX_S));
         // The connection of a trunk's peer is gone, but the peer may be reachable at its Contact.

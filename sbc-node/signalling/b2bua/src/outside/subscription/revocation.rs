@@ -58,5 +58,5 @@ pub(super) fn current_password(cx: &Cx<'_>, a: &Leg) -> Option<PasswordId> {
 
 /// The address of record of the subscriber; `None` for the peer of a trunk.
 fn subscriber(a: &Leg) -> Option<&str> {
-    a.user.as_ref().filter(|_| a.trunk.config.users).map(UserId::aor)
+    if a.trunk.config.users { a.user.as_ref().map(UserId::aor) } else { None }
 }
