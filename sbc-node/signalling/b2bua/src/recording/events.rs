@@ -42,7 +42,8 @@ pub trait Recordings: CallViews {
             |cx, RecorderDialog { recording, scope, session, place }| {
                 let mut message = message.clone();
                 cx.apply_inbound_rules(&session.leg.trunk, &mut message);
-                // The next node adds a step to our CSeq, and must get beyond all our keepalives.
+                // After a takeover, the next node adds a fixed step to the recorded CSeq. Replicating at every
+                // half step keeps that jump ahead of our keepalives.
                 let half_step = cx.env.config.calls.adopt_cseq_step / 2;
                 recording.is_changed |= session.leg.dialog.local_seq.is_multiple_of(half_step);
                 recording.is_changed |= session.response(cx, scope, place, &message)?;
@@ -59,7 +60,9 @@ pub trait Recordings: CallViews {
     /// A 2xx to an INVITE whose transaction is over. Returns whether it is from a recorder.
     fn recorder_ok_again(&mut self, cx: &mut Cx<'_>, message: &Message) -> bool {
         let id = self.recorder_of(cx, message, message.from_tag(), message.to_tag().unwrap_or(""));
-        id.inspect(|id| self.recorder_response(cx, *id, message)).is_some()
+        let Some(id) = id else { return false };
+        self.recorder_response(cx, id, message);
+        true
     }
 
     /// A request to a recorder could not be sent, or its transaction timed out.
@@ -160,6 +163,7 @@ pub trait Recordings: CallViews {
                 return;
             };
             is_found = true;
+            // Take the recorder out of the list, so that `act` can borrow both it and the recording.
             let mut recorder = recording.recorders.remove(at);
             let was_confirmed = recorder.confirmed().is_some();
             let place = recorder.place;

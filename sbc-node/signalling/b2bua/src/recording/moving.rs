@@ -104,7 +104,7 @@ impl CallRecording {
                 name: recorder.name.to_string(),
                 leg: ReplicatedLeg { sdp_local: None, sdp_remote, sdp_history, ..leg },
                 streams: session.stream_records(cx),
-                known: session.known.filter(|_| session.before_invite.is_none()).unwrap_or(0),
+                known: if session.before_invite.is_none() { session.known.unwrap_or(0) } else { 0 },
             })
         };
         Some(Box::new(ReplicatedRecording {
@@ -180,8 +180,8 @@ impl CallRecording {
         for session in recording.recorders.iter().filter_map(Recorder::session) {
             cx.env.dialogs.recorder_ended(session.id);
             // The response to a pending request must not be treated as a stray one.
-            if let Some(request) =
-                session.request.as_ref().filter(|_| session.confirmed_at.is_some())
+            if session.confirmed_at.is_some()
+                && let Some(request) = &session.request
             {
                 cx.env.txn.leave(request.sent.client());
             }
@@ -202,6 +202,7 @@ impl Recording {
     }
 }
 
+/// Rebuilds the dialog with a recorder from its record; `None` if it cannot be continued on this node.
 fn restored_session(
     cx: &mut Cx<'_>,
     scope: Scope,
@@ -223,6 +224,7 @@ fn restored_session(
 }
 
 impl RecorderSession {
+    /// The ports and addresses of both tracks, in the form in which another call or node can bind them again.
     fn stream_records(&self, cx: &Cx<'_>) -> [ReplicatedStreamSide; 2] {
         if let Some(carried) = &self.carried {
             return carried.0.clone();

@@ -73,6 +73,7 @@ impl Recorder {
 
     /// Goes on to the next address or peer, or gives up for now.
     fn try_next(&mut self, cx: &mut Cx<'_>, scope: Scope) -> Result<(), Failed> {
+        // The trunk's limits may need capacity from the cluster before the next address is tried.
         if let Some((hop, _)) = self.addresses.last()
             && let Some(request) =
                 cx.env.routing.claim_hop(cx.now, &Plan::default(), (0, hop), &mut self.claims)
@@ -89,6 +90,7 @@ impl Recorder {
         let is_new = |hop: &Hop| !self.tried.contains(&(hop.trunk.id, hop.peer));
         let Some(hop) = hops(cx, &self.name).into_iter().find(is_new) else {
             let is_first = self.tried.is_empty();
+            // No peer is left. Start over later, unless every peer has refused the recording for good.
             let retry_at = (is_first || self.may_recover).then(|| cx.now + RETRY);
             self.state = RecorderState::Failed { retry_at };
             return if is_first {
@@ -185,7 +187,8 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
 }
 
 impl Recording {
-    /// `is_trusted`: the recorder may know people who withhold their identity.
+    /// The tracks and metadata that a recorder should have now. With `is_trusted`, it may see the identity of
+    /// people who withhold it.
     pub(super) fn snapshot(&self, scope: Scope, is_trusted: bool) -> Snapshot {
         let mut tracks = self.tracks.clone();
         for track in &mut tracks {

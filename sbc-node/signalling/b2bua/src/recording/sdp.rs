@@ -94,6 +94,8 @@ impl RecorderSession {
         // A relay that restarts the stream would reuse packet indexes under the old SRTP keys (RFC
         // 3711 §9.1).
         let former = if self.leg.moved { None } else { LegSdp::new(&self.leg.sdp).local(track) };
+        // `asked` is `None` when we write an offer. In an answer, the recorder's offer must match the
+        // encryption that its trunk demands.
         let security = match (wanted, asked.map(|asked| asked.security(track))) {
             (_, Some(None)) | (None, None) => return Ok(None),
             (Some(wanted), None) => {

@@ -65,6 +65,8 @@ impl RecorderSession {
         if self.is_busy() {
             return Ok(());
         }
+        // `known` is the digest of the snapshot that the recorder has accepted, and `refused` of the last one
+        // that it has rejected. Only a snapshot that differs from both is offered.
         let digest = Some(snapshot.digest());
         if digest == self.known {
             self.refused = None;
@@ -197,6 +199,8 @@ impl RecorderSession {
                 self.agent(scope).back_off(cx);
                 Ok(false)
             }
+            // RFC 3261 §14.1: after a rejected re-INVITE the previous session stays. That is a failure only if
+            // it cannot carry the current audio.
             (_, Some(offer)) if is_confirmed => {
                 cx.env.stats.recording.changes_refused += 1;
                 self.refused = Some(offer.digest);
@@ -232,7 +236,10 @@ impl RecorderSession {
 
     /// Whether the session in force can carry all that a refused offer would have sent.
     fn carries(&self, offered: &[Track; 2]) -> bool {
-        let Some(agreed) = self.agreed.as_ref().filter(|_| !self.leg.moved) else { return false };
+        if self.leg.moved {
+            return false;
+        }
+        let Some(agreed) = &self.agreed else { return false };
         offered.iter().zip(agreed).all(|(offered, agreed)| !offered.is_active || offered == agreed)
     }
 
@@ -289,7 +296,10 @@ impl RecorderSession {
             Some(ours) if ours.offer.is_some() => Some(OpenOffer::Ours),
             Some(_) | None => self.offer_in_ok.as_ref().map(|_| OpenOffer::Theirs),
         };
-        if let Some(open) = open.filter(|_| pending.is_invite() || offer.is_some()) {
+        // Only one offer may be open at a time (RFC 3261 §14.2). An UPDATE without SDP does not conflict.
+        if let Some(open) = open
+            && (pending.is_invite() || offer.is_some())
+        {
             return self.agent(scope).refuse_offer(cx, pending, open);
         }
         let tracks = self.agreed.clone().unwrap_or(tracks);
@@ -353,6 +363,8 @@ impl RecorderSession {
         if self.confirmed_at.is_some() {
             last = send_bye(cx, &mut self.agent(scope), id);
         }
+        // Keep the dialog if a response may still need an action: an ACK for a crossing 2xx, or credentials
+        // after a challenge.
         if let Some(sent) = last
             && (has_reinvite || !self.leg.trunk.config.credentials.is_empty())
         {
@@ -377,8 +389,9 @@ impl RecorderBye {
     /// recorder that challenges the BYE would otherwise go on recording.
     pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
         let Some(mut bye) = cx.env.dialogs.take_bye(id) else { return false };
-        let (status, cseq) = (message.status().unwrap_or(500), message.cseq().ok());
-        match cseq.filter(|_| status >= 200) {
+        let status = message.status().unwrap_or(500);
+        let final_cseq = if status >= 200 { message.cseq().ok() } else { None };
+        match final_cseq {
             Some(cseq) if cseq.number == bye.sent.seq() => {
                 bye.is_open = bye.goes_on(cx, id, message)
             }

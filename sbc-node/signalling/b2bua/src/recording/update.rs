@@ -142,6 +142,8 @@ impl CallRecording {
 }
 
 impl Recording {
+    /// Starts the recording if its policy says so, reads the formats and participants of both sides, and
+    /// updates the file and the recorders. The sides are read only while no offer is open.
     fn update_destinations(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) {
         let scope = Scope::of(call);
         let is_new = self.stage == RecordingStage::Answered;
@@ -182,6 +184,7 @@ impl Recording {
                 orders.push(Order::EndUnrecorded);
                 return;
             }
+            // A required recording holds back the call's 2xx until a recorder has accepted, for a limited time.
             Health::Waiting if is_required && !is_up => {
                 if cx.unix_ms() >= self.answered_ms.saturating_add(HOLD_MAX_MS) {
                     orders.push(Order::EndUnrecorded);
@@ -198,6 +201,7 @@ impl Recording {
         }
     }
 
+    /// Whether the audio reaches at least one destination: the file or a recorder.
     fn health(&self) -> Health {
         match (self.state, self.audio) {
             (RecordingState::Off, _) | (_, Err(RecordingFailure::NoAudio)) => return Health::Good,
