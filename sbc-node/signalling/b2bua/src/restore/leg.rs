@@ -82,8 +82,9 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     }
 }
 
-/// The CSeq of a 2xx whose ACK waits for that of the other side, if the peer repeats it to a fixed address.
-/// The next node would never see it, and so acknowledges it unasked. It could not answer an offer in it.
+/// The CSeq of a 2xx that we have not acknowledged yet, if the peer retransmits it to this node's fixed
+/// address. The next node never receives that 2xx, so it sends the ACK unprompted. `None` if the 2xx has an
+/// offer, which that node could not answer.
 pub(crate) fn unseen_ok(cx: &Cx<'_>, leg: &Leg, owed: Option<OwedAck>) -> Option<u32> {
     let owed = owed?;
     let has_offer = owed.needs_answer && !offers_early(cx, leg);

@@ -108,7 +108,8 @@ impl Media {
         }
         let id = self.id();
         let mut remotes = Vec::new();
-        // The record has this mode as `Off`, which earlier releases can read.
+        // The record stores `Latch::Internal` as `Off`, so that earlier releases can read it. The trunk's
+        // setting restores it.
         let is_internal = [Some(a), phase.b_at(self.fork())]
             .map(|leg| leg.is_some_and(|leg| leg.trunk.config.latch == Latch::Internal));
         for (index, stream) in record.streams.iter().enumerate() {
@@ -117,7 +118,9 @@ impl Media {
             let [a, b] = sides.map(|(side, leg, old)| {
                 let group = group_here(cx, record, leg);
                 let (mut bound, relearn) = bind_side(cx, place, (side, group), old, mode);
-                if let Some(remote) = bound.remote.as_mut().filter(|_| is_internal[slot(side)]) {
+                if is_internal[slot(side)]
+                    && let Some(remote) = &mut bound.remote
+                {
                     remote.latch = Latch::Internal;
                 }
                 if let Some(tally) = &old.tally {

@@ -42,6 +42,7 @@ const SKIP_EVERY_MS: u64 = 10;
 /// The largest such jump, reached after eleven days. CSeq must stay below 2^31 (RFC 3261 §8.1.1.5).
 const SKIP_MAX: u32 = 100_000_000;
 
+/// The identity of a side, and its open transactions and transfers, for the replicated record.
 pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> ReplicatedSide {
     let identity = call.identity(side);
     let mut record = ReplicatedSide {
@@ -56,7 +57,8 @@ pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> Replic
     let answered = call.exchanges.answered[slot(side)].as_ref();
     let answered = answered.and_then(|pending| answered_record(cx, leg, pending));
     record.requests = answered.into_iter().chain(requests).collect();
-    let own = offerless_seq(call, side).filter(|_| !offers_early(cx, leg));
+    // With `early-offer`, every INVITE that we send has an offer.
+    let own = if offers_early(cx, leg) { None } else { offerless_seq(call, side) };
     record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq());
     record.answered_offerless_seq = leg.dialog.answered_offerless_seq();
     let transfer = up.transfer.as_ref().filter(|transfer| transfer.by == side);
@@ -69,14 +71,15 @@ pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> Replic
     record
 }
 
-/// Has the next node send a re-INVITE to each peer that may have another session than the record.
+/// Marks each leg whose peer may have another session than the record, so that the next node sends it a
+/// re-INVITE. The mark is the placeholder `UNANNOUNCED` in place of our Contact.
 pub(crate) fn mark_unsettled(call: CallView<'_>, legs: [&mut ReplicatedLeg; 2]) {
     for (side, leg) in Side::BOTH.into_iter().zip(legs) {
         if call.phase.up().is_some() && is_unsettled(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
             // A peer that takes no re-INVITE gets no offer of the other side, but may get our 2xx again.
             let is_fixed = call.leg(side).is_some_and(|leg| leg.sdp.is_fixed());
-            let ours = leg.sdp_local.as_ref().filter(|_| !is_fixed);
+            let ours = if is_fixed { None } else { leg.sdp_local.as_ref() };
             let padded = ours.and_then(|ours| with_offered_streams(call, ours));
             leg.sdp_local = padded.or(leg.sdp_local.take());
         } else if call.phase.up().is_some() && expects_own_offer(call, side) {
@@ -105,7 +108,8 @@ fn with_offered_streams(call: CallView<'_>, ours: &Bytes) -> Option<Bytes> {
     Some([&ours[..], declined.get(first_new..)?].concat().into())
 }
 
-/// Covers what [`side_record`] and [`mark_unsettled`] write for a call that is up.
+/// Hashes the state that [`side_record`] and [`mark_unsettled`] write for an established call, so that a change
+/// of it can be detected.
 pub(crate) fn hash_sides(call: CallView<'_>, hasher: &mut impl Hasher) {
     for side in Side::BOTH {
         let identity = call.identity(side);
@@ -140,6 +144,8 @@ fn open_requests(
     held.chain(passed.filter_map(|exchange| Some((exchange.pending.as_ref()?, None))))
 }
 
+/// Stores only what a response needs: the request's Via, From, To, Call-ID and CSeq. `ok` is stored without its
+/// SDP, which is in the leg's record.
 fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> ReplicatedRequest {
     let PendingRequest { request, flow, .. } = pending;
     let method = request.method().unwrap_or(&Method::Invite);
@@ -167,7 +173,7 @@ fn answered_record(cx: &Cx<'_>, leg: &Leg, pending: &PendingRequest) -> Option<R
     // A peer that takes no re-INVITE repeats the answer in its ACK only for a repeated 2xx. The next node asks
     // any other one by an offer of its own.
     let is_repeated = leg.sdp.is_fixed() || !leg.dialog.awaits_answer_in_ack();
-    let unacknowledged = leg.dialog.unacknowledged_ok(seq).filter(|_| is_repeated);
+    let unacknowledged = if is_repeated { leg.dialog.unacknowledged_ok(seq) } else { None };
     let response = cx.env.txn.kept_final(pending.server).or(unacknowledged)?;
     let ok = response.starts_with(b"SIP/2.0 2").then_some(&response);
     let record = ReplicatedRequest { is_answered: true, ..request_record(leg, pending, ok) };
@@ -231,7 +237,7 @@ fn offerless_seq(call: CallView<'_>, to: Side) -> Option<u32> {
     if let Some(held) = &call.exchanges.held
         && matches!(held.step, HeldStep::Offer { offer: None, .. })
     {
-        return call.leg(to)?.dialog.local_seq.checked_add(1).filter(|_| held.from != to);
+        return if held.from == to { None } else { call.leg(to)?.dialog.local_seq.checked_add(1) };
     }
     let mut sent = call.exchanges.iter().filter(|exchange| exchange.to == to);
     let open = sent.find(|exchange| exchange.kind == ExchangeKind::Session { offered: false });
@@ -317,6 +323,7 @@ pub(crate) fn restore_transfers(
     }
     let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer else { return };
     let transfer = Transfer { has_left: record.has_hung_up, ..Transfer::new(side, seq, is_silent) };
+    // The transfer has succeeded if the other leg was already handed over. Otherwise it was lost with the node.
     if whole.has_handed_over(side.other()) {
         let target = TransferTarget::Unconfirmed;
         up.transfer = Some(Box::new(Transfer { target, outcome: Some(200), ..transfer }));
@@ -350,6 +357,7 @@ fn complete(
     pending: &PendingRequest,
     ok: Option<&Bytes>,
 ) {
+    // The record has no 2xx to repeat. After a 491 the peer sends its re-INVITE or UPDATE again.
     let Some((head, sdp)) = ok.zip(agent.leg.sdp.local()) else {
         let is_refer = pending.request.method() == Some(&Method::Refer);
         return agent.answer(cx, pending, if is_refer { 500 } else { 491 }, &[]);
@@ -389,7 +397,7 @@ impl UserAgent<'_> {
             return;
         }
         // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
-        let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
+        let body = if wants_body(&answer.head) { self.leg.sdp.local() } else { None };
         let data: Bytes = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
         // This node may have refused a copy of the INVITE while it lacked the address.
         if let Ok(ok) = sip::parse(data.clone(), &Limits::NONE) {
@@ -397,7 +405,7 @@ impl UserAgent<'_> {
         }
         let hop = self.leg.hop;
         let transport =
-            Some(hop.target.transport).filter(|it| it.is_fronted()).unwrap_or(Transport::Udp);
+            if hop.target.transport.is_fronted() { hop.target.transport } else { Transport::Udp };
         let target = Target { local: hop.target.local, ..Target::new(transport, answer.source) };
         let path = ResponsePath::Direct(Destination::Target { interface: hop.interface, target });
         let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
