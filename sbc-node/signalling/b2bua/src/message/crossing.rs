@@ -92,6 +92,7 @@ pub(crate) struct Hosted<'a> {
 }
 
 impl Hosted<'_> {
+    /// Writes the URI, with `user=phone` as the receiving trunk's dialect wants it.
     fn text(&self, dialect: &Dialect) -> String {
         let uri = self.uri;
         let phone = self.uri.is_phone();

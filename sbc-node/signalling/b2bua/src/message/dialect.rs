@@ -13,7 +13,7 @@ pub fn contact(to: &TrunkConfig, at: &Listener, own_uri: &str, secure: bool) -> 
     let own = UriRef::parse(own_uri).ok();
     let number = own.and_then(|own| Some(bare_user(own.user()?, own.is_phone())));
     let name = to.contact_user(number.as_deref().unwrap_or(""));
-    let group = to.dialect.trunk_group.as_deref().filter(|_| !name.is_empty());
+    let group = if name.is_empty() { None } else { to.dialect.trunk_group.as_deref() };
     let mut user = String::new();
     push_escaped(&mut user, name);
     user.push_str(group.unwrap_or(""));
@@ -65,9 +65,16 @@ pub(crate) fn write_caller(
         let values: Vec<&str> = ["id"].into_iter().chain(asked.filter(is_further)).collect();
         out.remove(HeaderName::Privacy).header(HeaderName::Privacy, values.join(";"));
     }
-    let number = numbers.pai.as_deref().filter(|_| is_withheld).unwrap_or(&numbers.from);
+    // The From of a withheld caller may be anonymous, so its asserted number is used.
+    let number: &str = match numbers.pai.as_deref() {
+        Some(asserted) if is_withheld => asserted,
+        Some(_) | None => &numbers.from,
+    };
     let is_shown = (to.trusted || !is_withheld) && !identity::is_nobody_at(number, "");
-    let Some(header) = header.filter(|_| is_shown && !number.is_empty()) else { return };
+    if !is_shown || number.is_empty() {
+        return;
+    }
+    let Some(header) = header else { return };
     // The identity that we assert may be another one than the caller's, such as a forwarder's.
     if header == HeaderName::PAssertedIdentity && to.trusted && numbers.pai.is_some() {
         return;
@@ -78,8 +85,8 @@ pub(crate) fn write_caller(
         (HeaderName::RemotePartyId, false) => ";party=calling;privacy=off",
         (_, _) => "",
     };
-    let name = request.from().ok().filter(|_| !is_withheld && !numbers.is_apart);
-    let name = name.map_or("", |from| from.display_raw);
+    let hides_name = is_withheld || numbers.is_apart;
+    let name = if hides_name { "" } else { request.from().map_or("", |from| from.display_raw) };
     out.remove(header).header(header, NameAddr::new(name, &uri, params));
 }
 
@@ -107,8 +114,11 @@ pub(crate) fn read_dialled(message: &mut Message, from: &TrunkConfig) {
     let Some(header) = from.dialect.dialled_in.name() else { return };
     let named = message.first::<NameAddr<'_>>(header).ok().flatten();
     let Some(uri) = named.and_then(|named| named.uri().ok()) else { return };
-    let is_service = message.request_uri().is_ok_and(|ruri| ruri.service().is_some());
-    let Some(user) = uri.user().filter(|_| !is_service) else { return };
+    // A service URN, such as `urn:service:sos`, is never replaced.
+    if message.request_uri().is_ok_and(|ruri| ruri.service().is_some()) {
+        return;
+    }
+    let Some(user) = uri.user() else { return };
     let mut draft = Draft::renaming(message);
     if header == HeaderName::PPreferredIdentity {
         // The callee would take it for the caller's.

@@ -23,7 +23,8 @@ pub(crate) fn cross(out: &mut Builder, message: &Message, way: &Crossing<'_>) {
     cross_all(out, message, way, HeaderName::Via, is_emergency(message));
 }
 
-/// The key of one phone means nothing to another. Its wish for an intercom call does.
+/// Copies a Call-Info from phone to phone without its shared-line appearances, which mean nothing to the other
+/// phone. `answer-after`, the request for an intercom call, stays.
 fn without_line_keys(out: &mut Builder, header: Header<'_>) {
     let key = |one| CallInfo::from_value(one).ok().filter(CallInfo::is_appearance);
     if List::new(header.value).all(|one| key(one).is_none()) {
@@ -107,6 +108,8 @@ pub(crate) fn cross_all(
         }
     }
     if message.is_request() && gate.asserts() {
+        // `identities` takes `pai_user` when it rewrites a P-Asserted-Identity. If it is still here, none was
+        // copied, so we write our own.
         if let Some(user) = pai_user {
             let uri = dialect::number_uri(way.to, user, way.host);
             out.header(HeaderName::PAssertedIdentity, ("<", &*uri, ">"));
@@ -227,7 +230,9 @@ pub(crate) fn history(
     if !wanted || way.is_apart || parties.is_empty() {
         return;
     }
-    let known = message.values(HeaderName::HistoryInfo).last().filter(|_| way.from.trusted);
+    // RFC 7044: each retargeting adds a level to the index of the previous entry.
+    let known =
+        if way.from.trusted { message.values(HeaderName::HistoryInfo).last() } else { None };
     let known = known.and_then(|value| NameAddr::from_value(value).ok()?.params.get("index"));
     let mut index = known.map_or_else(|| "1".to_owned(), |index| format!("{index}.1"));
     let mut cause = String::new();
@@ -235,7 +240,7 @@ pub(crate) fn history(
         let Some(shown) = way.diverting(uri) else { continue };
         out.header(HeaderName::HistoryInfo, ("<", &*shown, &*cause, ">;index=", &*index));
         index.push_str(".1");
-        // RFC 4458 §2.1.
+        // RFC 4458: the next entry has the reason for this diversion as its `cause`.
         let code = match &**reason {
             "user-busy" => 486,
             "no-answer" => 408,

@@ -309,6 +309,7 @@ pub(crate) fn privacy(message: &Message) -> Option<bool> {
             asked |= is("id") || is("user") || is("header");
         }
     }
+    // Remote-Party-ID asks for privacy if it describes the caller, and its `privacy` is not `off`.
     let party = |value: &str| {
         let params =
             crate::sip::value::FromValue::from_value(value).map(|n: NameAddr<'_>| n.params);

@@ -165,6 +165,7 @@ pub(crate) fn next_hop(hop: &Hop, sips: bool) -> NextHop {
 /// The names that the target's trunk prescribes stay.
 pub(crate) fn address_dialog(dialog: &mut Dialog, request: &Message, from: &TrunkConfig, to: &Hop) {
     let config = &to.trunk.config;
+    // Only requests from a phone to its IMS core, and from that core to a phone, are changed.
     let home = match &to.ims {
         Some(ims) if config.ims().is_some() => {
             dialog.routes = ims.service_route().to_vec();
@@ -179,7 +180,10 @@ pub(crate) fn address_dialog(dialog: &mut Dialog, request: &Message, from: &Trun
         Some(_) | None => return,
     };
     let public = |uri: &str, user: &str| {
-        let uri = UriRef::parse(uri).ok().filter(|_| !is_service(user))?;
+        if is_service(user) {
+            return None;
+        }
+        let uri = UriRef::parse(uri).ok()?;
         Some(public_uri(uri, user, &host_or(uri, home), &config.dialect))
     };
     if config.domain.is_none() {
@@ -200,8 +204,8 @@ pub(crate) fn address_dialog(dialog: &mut Dialog, request: &Message, from: &Trun
     }
 }
 
-/// Our Call-ID for a MESSAGE between a phone and its core. It holds the sender's, because the report
-/// on an SMS names it in In-Reply-To (TS 24.341 §5.3), and may come to any node.
+/// Our Call-ID for a MESSAGE between a phone and its IMS core. It encodes the sender's Call-ID, because the
+/// report for an SMS refers to it in In-Reply-To (TS 24.341 §5.3) and may reach any node.
 pub(crate) fn message_id(
     hints: &HintKey,
     request: &Message,

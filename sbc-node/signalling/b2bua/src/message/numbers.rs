@@ -116,7 +116,9 @@ pub(crate) fn asserted_user(
     from: &TrunkConfig,
     to: &TrunkConfig,
 ) -> Option<String> {
-    let believed = from.trusted || from.headers.accepts(HeaderName::PAssertedIdentity);
-    let name = message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
-    translated(&name.filter(|_| believed)?, Field::Pai, from, to)
+    if !from.trusted && !from.headers.accepts(HeaderName::PAssertedIdentity) {
+        return None;
+    }
+    let name = message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten()?;
+    translated(&name, Field::Pai, from, to)
 }

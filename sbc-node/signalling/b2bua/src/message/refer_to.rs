@@ -86,7 +86,7 @@ impl fmt::Display for AtOurs<'_> {
             write!(f, ":{}", self.at.advertise_port)?;
         }
         // `sips:` already means TLS.
-        if let Some(param) = transport.uri_param().filter(|_| !sips) {
+        if !sips && let Some(param) = transport.uri_param() {
             write!(f, ";transport={param}")?;
         }
         let mut params = String::new();
@@ -100,7 +100,10 @@ impl fmt::Display for AtOurs<'_> {
 /// it.
 pub(crate) fn referred_by(message: &Message, way: &Crossing<'_>) -> Option<(HeaderName, String)> {
     let header = message.headers().find(|header| header.id == HeaderName::ReferredBy)?;
-    let value = NameAddr::from_value(header.value).ok().filter(|_| way.passes(message, &header))?;
+    let value = NameAddr::from_value(header.value).ok()?;
+    if !way.passes(message, &header) {
+        return None;
+    }
     let uri = value.uri().ok()?;
     let translated = way.translated(uri, Field::Diversion);
     let uri = or_written(translated.as_deref(), uri);

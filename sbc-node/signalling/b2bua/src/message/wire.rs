@@ -137,6 +137,7 @@ pub(crate) fn begin_request(
     let path = dialog.path();
     let mut out = Builder::request(method, path.request_uri);
     let names = cx.names(hop, listener)?;
+    // Only a request outside an established dialog carries the flow key.
     let key = match dialog.remote_tag.is_empty() {
         true => flow_key(cx, hop.interface, &hop.target),
         false => String::new(),
@@ -176,10 +177,10 @@ pub(crate) fn begin_request(
 /// The parameter of Via by which another SBC recognises all our connections; empty unless the target
 /// is reached by a connection on the interface of a core registrar.
 pub(crate) fn flow_key(cx: &Cx<'_>, interface: InterfaceId, target: &Target) -> String {
-    let Some(registrar) = cx.users.registrar.as_ref().filter(|_| target.transport.is_reliable())
-    else {
+    if !target.transport.is_reliable() {
         return String::new();
-    };
+    }
+    let Some(registrar) = &cx.users.registrar else { return String::new() };
     let table = cx.env.routing.table();
     let mut cores =
         registrar.policy().upstream.iter().filter_map(|u| table.trunk_by_name(&u.trunk));
@@ -360,6 +361,8 @@ pub(crate) fn next_hop_of(
     hop_of_uri(HopUri::parse(uri), interface, now, secure)
 }
 
+/// Turns a URI into an address or a DNS query (RFC 3263 §4). A secure dialog, a `sips:` URI, and a peer that is
+/// `now` reached over TLS allow only TLS.
 fn hop_of_uri(
     uri: Option<HopUri<'_>>,
     interface: InterfaceId,
