@@ -75,8 +75,9 @@ impl<'a> UserAgent<'a> {
         Some((out, UnsentRequest { method, seq, branch }))
     }
 
-    /// Notes a re-INVITE that announces a fixed address. The node before us may have failed during
-    /// its own, and the peer ends the call without an ACK for that one (RFC 3261 §13.3.1.4).
+    /// Records our re-INVITE if it moves the leg to this node's fixed address after a takeover. It also sends
+    /// the ACK for the previous node's INVITE: that node may have failed before its ACK, and the peer would
+    /// then end the call (RFC 3261 §13.3.1.4).
     fn note_invite(&mut self, cx: &mut Cx<'_>, seq: u32) {
         if self.leg.moved
             && self.leg.group == 0
@@ -107,6 +108,8 @@ impl<'a> UserAgent<'a> {
         Some(request)
     }
 
+    /// Starts a client transaction. A call's request from a floating address (group other than 0) survives some
+    /// send errors.
     fn start(&self, cx: &mut Cx<'_>, sent: Sent) -> Option<ClientId> {
         let client = cx.send(self.recipient(), sent)?;
         if self.place.is_some() && self.leg.group != 0 {
@@ -119,7 +122,10 @@ impl<'a> UserAgent<'a> {
     pub(crate) fn repeat_bye(&mut self, cx: &mut Cx<'_>) {
         let Some((out, bye)) = self.begin(cx, Method::Bye, MAX_FORWARDS, None) else { return };
         let sent = self.send(cx, bye, out.finish(), Purpose::Stray, None);
-        if let Some(sent) = sent.filter(|_| self.leg.group != 0) {
+        // A group other than 0 means that the leg uses a floating address.
+        if let Some(sent) = sent
+            && self.leg.group != 0
+        {
             cx.env.txn.tolerate_send_errors(sent.client(), FLOATING_SEND_ERRORS);
         }
     }
@@ -171,6 +177,8 @@ impl<'a> UserAgent<'a> {
         self.repeat(cx, request, (branch, sent.as_bytes().clone()), purpose)
     }
 
+    /// Sends `data` in a new client transaction for `request`, within the time left of its original timeout.
+    /// Returns `false` if it is not sent.
     fn repeat(
         &mut self,
         cx: &mut Cx<'_>,
@@ -182,13 +190,17 @@ impl<'a> UserAgent<'a> {
             Some(at) if !request.is_invite() => Some(at.saturating_duration_since(cx.now)),
             Some(_) | None => None,
         };
-        let (method, dest) = (request.method().clone(), wire::destination(&self.leg.hop));
+        let method = request.method().clone();
+        let dest = wire::destination(&self.leg.hop);
         let sent = Sent { method, branch, dest, data, purpose, timeout };
-        self.start(cx, sent).map(|client| request.repeated(client)).is_some()
+        let Some(client) = self.start(cx, sent) else { return false };
+        request.repeated(client);
+        true
     }
 
     /// Repeats our own re-INVITE or UPDATE after the wait that glare demands.
     pub(crate) fn back_off(&mut self, cx: &mut Cx<'_>) {
+        // RFC 3261 §14.1: the wait depends on who chose the Call-ID. On leg A, that was the caller.
         let owns_call_id = !matches!(self.place, Some((_, Side::A)));
         self.leg.dialog.back_off(cx.now, owns_call_id, cx.ids().rng());
     }
@@ -225,11 +237,14 @@ impl<'a> UserAgent<'a> {
         let Some(has_sdp) = self.leg.dialog.repeated_ack(seq) else { return true };
         let sdp = if self.leg.dialog.is_inherited_offer(seq) {
             body::sdp(ok).and_then(|offer| self.leg.sdp.answer_aside(&offer))
+        } else if has_sdp {
+            self.leg.sdp.local().cloned()
         } else {
-            self.leg.sdp.local().filter(|_| has_sdp).cloned()
+            None
         };
         self.acknowledge(cx, seq, sdp);
-        // The peer has accepted an offer that only the node before us knew, so it gets ours again.
+        // If only the previous node knew the offer that the peer has accepted, send our SDP again in a
+        // re-INVITE, unless one is already planned.
         let is_planned = self.leg.moved && !self.leg.dialog.is_backing_off();
         if self.leg.dialog.is_outcome_unknown(seq) && !is_planned {
             self.leg.moved = true;

@@ -37,6 +37,7 @@ impl Bridge<'_> {
         if dialog.fork == FORK_OVER {
             return Ok(());
         }
+        // Before the answer, each early dialog with the caller has its own CSeq.
         let early = dialog.side == Side::A && self.phase.b().is_none();
         if early && let Some(fork) = self.phase.fork_mut(dialog.fork) {
             return take_remote_seq(&mut fork.a_seq, seq);
@@ -66,8 +67,8 @@ impl Bridge<'_> {
         })
     }
 
-    /// Gives the caller what an untrusted callee may ask for by P-Early-Media in an UPDATE, or in a response
-    /// inside its early dialog.
+    /// Writes P-Early-Media (RFC 5009) for the caller when the callee asks for early media in an UPDATE or
+    /// response of its early dialog. An untrusted callee is granted only part of what it asks for.
     pub(crate) fn authorise_early_media(
         &self,
         out: &mut Builder,
@@ -119,6 +120,8 @@ impl Bridge<'_> {
                 out.header(HeaderName::Allow, allow).header(HeaderName::Supported, SUPPORTED);
                 agent.leg.dialog.write_session_request(&mut out);
             }
+            // Copy the headers that topology hiding allows, with the asserted identity in the format of the
+            // receiving trunk.
             if let Some(message) = relayed.or(crossing)
                 && let Some(way) = self.crossing(cx, to, fork)
             {
@@ -135,6 +138,7 @@ impl Bridge<'_> {
             let mut data = finish_with_body(out, body);
             let purpose = Purpose::Exchange { call: self.key, number };
             let Some(mut agent) = self.agent(to, fork) else { break 'sent Err(481) };
+            // Only a request that the SBC itself originates passes the script's hook for local requests.
             if pending.is_none() {
                 data = on_local(&mut cx.env.script, agent.leg.trunk.name(), data);
             }

@@ -30,7 +30,8 @@ impl FlowRecovery {
             if !self.has_held_bye {
                 self.attempts = 0;
             }
-            (self.holds_bye, self.has_held_bye) = (true, true);
+            self.holds_bye = true;
+            self.has_held_bye = true;
             self.search_later(now);
         }
     }
@@ -40,6 +41,7 @@ impl Leg {
     /// Whether a request can be sent to the peer: by its connection, or to its Contact.
     pub(crate) fn is_reachable(&self) -> bool {
         let config = &self.trunk.config;
+        // A WebSocket client accepts no connections (RFC 7118 §5).
         let streams = !matches!(self.hop.target.transport, Transport::Ws | Transport::Wss);
         // A phone does not listen on the port that its connection came from.
         self.hop.lost.is_none() || (streams && !(config.symmetric && config.users))

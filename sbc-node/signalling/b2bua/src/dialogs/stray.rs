@@ -56,7 +56,9 @@ pub fn acknowledge_inherited_failure(
     flow: &Flow,
     response: &Message,
 ) -> Option<()> {
-    response.status().filter(|status| *status >= 300)?;
+    if response.status()? < 300 {
+        return None;
+    }
     let number = response.cseq().ok().filter(|cseq| cseq.method == "INVITE")?.number;
     let branch = Branch::parse(response.branch().as_bytes())?;
     if cx.env.txn.knows_branch(branch) {
@@ -120,7 +122,7 @@ fn path_of_via(cx: &Cx<'_>, message: &Message, dialog: &Dialog) -> Option<PeerPa
         let unknown = Target { local, ..Target::new(listener.transport, listener.local) };
         let path = PeerPath { interface: interface.id, target: unknown, flow: None, lost: None };
         // The trunk is unknown, so the ACK takes the way of the INVITE.
-        let fixed = Some(listener.transport).filter(|transport| *transport == Transport::Tcp);
+        let fixed = (listener.transport == Transport::Tcp).then_some(Transport::Tcp);
         return match wire::next_hop(dialog, &path, fixed) {
             NextHop::Address(target) => Some(PeerPath { target, ..path }),
             NextHop::Name(_) | NextHop::Unusable => None,
