@@ -113,8 +113,8 @@ impl InviteDialog {
         self.moving.as_ref().and_then(|moving| moving.own.or(moving.former))
     }
 
-    /// Adds to a restored dialog: our CSeq jumps by a further `step`, and the other node's INVITEs
-    /// `offerless_seq` and `answered_seq` have asked for an offer. The second has had its ACK.
+    /// Completes a restored dialog. Our CSeq jumps by a further `step`. `offerless_seq` and `answered_seq` are
+    /// INVITEs that the previous node sent without SDP; it has already sent the ACK for `answered_seq`.
     pub(crate) fn inherit(
         &mut self,
         step: u32,
@@ -232,6 +232,8 @@ impl InviteDialog {
         match ok.schedule.due(now, timers) {
             OkDue::Wait => None,
             OkDue::Send => Some(DialogDue::Send(ok.response.clone())),
+            // The previous node may have received the ACK for an inherited 2xx, so a missing ACK does not end
+            // the dialog. The guard clears `ok` for both arms.
             OkDue::GiveUp if self.ok.take()?.is_inherited() => None,
             OkDue::GiveUp => Some(DialogDue::NoAck),
         }
@@ -249,6 +251,7 @@ impl InviteDialog {
     /// Our ACK for the INVITE `seq` is sent.
     pub(crate) fn ack_sent(&mut self, seq: u32, has_sdp: bool) {
         self.owed_ack.take_if(|owed| owed.seq == seq);
+        // The peer has accepted a newer INVITE, so the previous node's INVITEs no longer matter.
         if self.last_ack.is_some_and(|last| last.seq < seq) {
             self.inherited = None;
         }

@@ -99,7 +99,11 @@ impl InviteDialog {
     /// response with this RSeq waits for one.
     pub(crate) fn prack_received(&mut self, rseq: u32) -> Option<bool> {
         let queue = &mut self.provisionals.as_mut()?.queue;
-        queue.front().filter(|first| first.rseq == rseq && first.interval.is_some())?;
+        // Only the first response can have been sent, and it has an interval from then on.
+        let first = queue.front()?;
+        if first.rseq != rseq || first.interval.is_none() {
+            return None;
+        }
         queue.pop_front().map(|acknowledged| acknowledged.has_sdp)
     }
 

@@ -54,6 +54,7 @@ pub fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Option<Chall
         let ha1 = |algorithm, realm: &str| credential.ha1(algorithm, realm);
         Answerer::with_ha1(challenge.lines(name), &credential.username, ha1).ok()
     })?;
+    // A second challenge means a wrong password, unless it only says that the nonce was stale.
     let again = tried == 0 || (tried < CHALLENGES_MAX && answerer.is_stale());
     again.then_some(ChallengeAnswer { header, answerer })
 }
@@ -99,7 +100,8 @@ impl Retries {
                 self.answers.push(answer);
                 self.challenges = tried + 1;
             }
-            // So does a 422. Each proxy on the path may want a longer interval (RFC 4028 §8.1).
+            // A 422 also shows that the credentials were accepted. Each proxy on the path may want a longer
+            // interval (RFC 4028 §8.1).
             Some(422) if dialog.raise_min_se(min_se(failure)) => self.challenges = 0,
             _ => return false,
         }
@@ -107,7 +109,7 @@ impl Retries {
         true
     }
 
-    /// Takes a refusal of the request's CSeq. Returns whether the request is to be sent again.
+    /// Counts a retry after a 500 for an out-of-order CSeq. Returns whether the limit of retries allows it.
     fn take_overtaking(&mut self) -> bool {
         let may_repeat = self.count < RETRIES_MAX;
         self.count += u8::from(may_repeat);

@@ -162,7 +162,10 @@ impl InviteDialog {
     /// Writes Session-Expires of our 2xx, and Require if the peer has to refresh (§9).
     pub(crate) fn write_session_response(&self, out: &mut Builder, is_supported: bool) {
         // A peer without support would not understand the header.
-        let (Some(timer), true) = (self.session.timer, is_supported) else { return };
+        if !is_supported {
+            return;
+        }
+        let Some(timer) = self.session.timer else { return };
         if !timer.we_refresh {
             out.header(HeaderName::Require, "timer");
         }
