@@ -134,6 +134,8 @@ impl Track {
             // One codec may have several payload types, which differ in their parameters.
             let same = taken.iter().filter(|codec| codec.is_same(&sent));
             let same = same.min_by_key(|codec| codec.payload != sent.payload);
+            // A format is copied if the recorder accepts it, and transcoded otherwise. If neither is possible,
+            // only a format that is unlikely to be sent may be left out.
             match same {
                 _ if sent.is_called(EVENTS) => copy.events = self.events(taken, target),
                 Some(to) => {
