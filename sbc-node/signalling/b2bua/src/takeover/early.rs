@@ -65,6 +65,8 @@ impl Replicator<'_> {
         Some(record)
     }
 
+    /// The record of a ringing call: the caller's INVITE, our last provisional response, and each open attempt.
+    /// `None` if no INVITE to a target is open.
     pub(crate) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<Box<ReplicatedCall>> {
         let call = self.call;
         let Phase::Setup(setup) = call.phase else { return None };
@@ -279,6 +281,8 @@ fn early_leg(
     Some(leg)
 }
 
+/// Rebuilds the set-up of a ringing call from its record, with its attempts and early dialogs, and registers
+/// their tags so that later messages find the call.
 pub(crate) fn restored_setup(
     cx: &mut Cx<'_>,
     key: CallKey,
@@ -363,6 +367,8 @@ impl Dialer<'_> {
             },
             dest => dest,
         };
+        // A target that has responded keeps the rest of its ring time. For a silent target, the failover timer
+        // starts again.
         if record.proceeding {
             let all = ring_of_user.or(leg.trunk.config.ring_timeout).unwrap_or(ring_default);
             let rung = Duration::from_millis(cx.unix_ms().saturating_sub(started_ms));

@@ -46,6 +46,8 @@ pub(crate) enum Step {
     End,
 }
 
+/// The move of an address group is over, and `state` says where the group is now. Handles the messages that
+/// have waited, and passes new INVITEs on if another node holds the group.
 pub(crate) fn end_transit(cx: &mut Cx<'_>, group: u32, state: GroupState) {
     for (flow, data) in cx.env.node.groups.end_transit(cx.now, group, state) {
         receive_again(cx, flow, data);
@@ -70,7 +72,7 @@ pub(crate) fn receive_again(cx: &mut Cx<'_>, mut flow: Flow, data: Bytes) {
     cx.send_to_shard(cx.env.node.shard(), Input::Message { flow, data });
 }
 
-/// Whether it is open which node carries a call on.
+/// Whether it is still undecided which node continues a call.
 pub(crate) fn is_in_transit(cx: &Cx<'_>, call: CallView<'_>) -> bool {
     cx.env.node.groups.is_in_transit(group_of(call))
 }
@@ -84,7 +86,8 @@ fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     let Some(wait) = wait_in_transit(cx, group, flow, message) else { return false };
     let data = message.as_written().clone();
     // A stall can keep a connection from being reset. Its peer then repeats nothing, and waits on.
-    let (until, until_connected) = (cx.now + wait, cx.now + cx.env.txn.config().timers.f);
+    let until = cx.now + wait;
+    let until_connected = cx.now + cx.env.txn.config().timers.f;
     cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until, until_connected });
     true
 }
@@ -133,7 +136,8 @@ fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
     // The caller's retransmissions would reach the next holder too, but each lost one doubles its
     // wait (RFC 3261 §17.1.1.2).
     if is_new_call && cx.group_state(flow) == GroupState::Leaving && !cx.env.node.is_sent_here {
-        let (data, until) = (message.as_written().clone(), cx.now + STRANDED_WAIT);
+        let data = message.as_written().clone();
+        let until = cx.now + STRANDED_WAIT;
         let group = cx.group_of_flow(flow);
         cx.env.node.groups.postpone(group, PostponedInvite { flow: *flow, data, until });
     }
@@ -151,6 +155,7 @@ pub(crate) fn confirming_write(call: CallView<'_>) -> Option<StoreId> {
     call.phase.unconfirmed_transfer()?.commit
 }
 
+/// What a call must do in this round of a hand-over, if its signalling or media address is leaving.
 pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -> Step {
     let is_affected =
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
@@ -180,6 +185,8 @@ fn is_in_transaction(call: CallView<'_>) -> bool {
         || open.any(|exchange| exchange.pending.is_some() || exchange.kind == ExchangeKind::Bye)
 }
 
+/// The step for a call whose INVITE has no final response yet. It moves only if its legs can move and at least
+/// one INVITE has been sent.
 fn setup_step(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup, round: HandOverRound) -> Step {
     match &setup.stage {
         Stage::Answered(held) => {
@@ -212,6 +219,7 @@ fn setup_step(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup, round: HandOverRou
     }
 }
 
+/// Waits for the call to settle, except in the last round, which takes the step `last`.
 fn wait_or(round: HandOverRound, last: Step) -> Step {
     match round {
         HandOverRound::Patient => Step::Wait,

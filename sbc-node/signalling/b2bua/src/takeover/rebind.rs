@@ -43,6 +43,7 @@ impl Leg {
         }
         let host = self.hop.lost?;
         recovery.search_later(cx.now);
+        // A trunk's peer is found by its latest connection, and a phone by its registration.
         let peer = match self.trunk.config.users {
             true => None,
             false => find_peer(cx, (self.hop.interface, host), (call, side)),
@@ -105,7 +106,10 @@ pub(crate) fn flow_of_device(leg: &Leg, found: &[LocatedContact]) -> Option<Flow
 
 /// The user whose registration shows where a leg's peer is now.
 pub(crate) fn user_of(cx: &Cx<'_>, leg: &Leg) -> Option<Locate> {
-    let registrar = cx.users.registrar.as_ref().filter(|_| leg.trunk.config.users)?;
+    if !leg.trunk.config.users {
+        return None;
+    }
+    let registrar = cx.users.registrar.as_ref()?;
     let users = &cx.env.config.registrar.as_ref()?.users;
     let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
     let (aor, device) = registrar.named(&uri.user_decoded(), &uri).ok()?;

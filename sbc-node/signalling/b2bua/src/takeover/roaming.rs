@@ -54,6 +54,8 @@ impl Bridge<'_> {
         self.send_held_bye(cx, side);
     }
 
+    /// Points the open transactions of a side at the phone's new flow: our responses go there, and our
+    /// unanswered requests are sent again.
     fn move_transactions(&mut self, cx: &mut Cx<'_>, side: Side, flow: Flow) {
         if let Some(leg) = self.leg_mut(side) {
             leg.dialog.move_ok(cx.now, Destination::Flow(flow));

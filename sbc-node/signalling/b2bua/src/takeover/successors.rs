@@ -16,6 +16,8 @@ pub(crate) struct LocalRecord<'a> {
 }
 
 impl<'a> LocalRecord<'a> {
+    /// Replaces the names of interfaces and trunks that this node does not know by their successors. The record
+    /// is copied only if a name is unknown.
     pub(crate) fn of(cx: &Cx<'_>, record: &'a ReplicatedCall) -> LocalRecord<'a> {
         let attempts = record.early.iter().flat_map(|early| &early.attempts);
         let mut legs = [&record.a, &record.b].into_iter().chain(attempts.map(|a| &a.leg));
@@ -91,6 +93,7 @@ fn interface_for<'a>(cx: &'a Cx<'_>, leg: &ReplicatedLeg) -> Option<&'a Interfac
     interfaces.get(usize::from(trunk.config.interface.0))
 }
 
+/// An interface with the leg's transport and address family, or else the first one.
 fn any_interface<'a>(cx: &'a Cx<'_>, leg: &ReplicatedLeg) -> Option<&'a Interface> {
     let interfaces = &cx.env.config.interfaces;
     let can_send = |interface: &&Interface| {
