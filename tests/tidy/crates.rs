@@ -4,11 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::dependencies::packages;
-use super::report;
+use super::{files, read, report};
 
 /// The crates that may depend on the B2BUA. A change to a call rebuilds each of them, so a crate that
 /// only drives or queries a shard takes `sbc-contract`.
-const ABOVE_THE_B2BUA: &[&str] = &["sbc-core", "sbc-node", "sbc-rehearsal"];
+const ABOVE_THE_B2BUA: &[&str] = &[
+    "sbc-bots-call",
+    "sbc-core",
+    "sbc-lines-call",
+    "sbc-node",
+    "sbc-prepaid-call",
+    "sbc-queues-call",
+    "sbc-rehearsal",
+];
 
 /// The core and all crates that it may depend on. None of them gives it a socket, a clock or a file.
 const WITHOUT_IO: &[&str] = &[
@@ -17,13 +25,17 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-b2bua",
     "sbc-base",
     "sbc-bot-types",
+    "sbc-bots-call",
     "sbc-cdr-words",
     "sbc-contract",
     "sbc-core",
     "sbc-line-types",
+    "sbc-lines-call",
+    "sbc-prepaid-call",
     "sbc-presence",
     "sbc-proxy",
     "sbc-queue-types",
+    "sbc-queues-call",
     "sbc-routing",
     "sbc-sip",
     "sbc-transaction",
@@ -106,6 +118,27 @@ fn the_proxy_and_the_b2bua_do_not_depend_on_each_other() {
     let crates = shipped();
     assert!(!below(&crates, "sbc-proxy").contains("sbc-b2bua"));
     assert!(!below(&crates, "sbc-b2bua").contains("sbc-proxy"));
+}
+
+#[test]
+fn the_b2bua_names_no_crate_of_a_component() {
+    let crates = shipped();
+    let named = crates["sbc-b2bua"].dependencies.iter();
+    let bad = named.filter(|name| crates[*name].folder.starts_with("sbc-node/components"));
+    report(&bad.map(|name| format!("sbc-b2bua depends on {name}")).collect::<Vec<_>>());
+}
+
+/// The B2BUA exports more than that module, but only for `sbc-core`.
+#[test]
+fn a_service_uses_only_the_service_module_of_the_b2bua() {
+    let mut bad = Vec::new();
+    let components = sbc_tests::root().join("sbc-node/components");
+    for path in files("rs").iter().filter(|path| path.starts_with(&components)) {
+        if read(path).split("sbc_b2bua::").skip(1).any(|rest| !rest.starts_with("service")) {
+            bad.push(format!("{}: uses more than sbc_b2bua::service", path.display()));
+        }
+    }
+    report(&bad);
 }
 
 /// The crates of a chain are compiled one after the other, however many cores the machine has.

@@ -148,7 +148,10 @@ fn the_core_has_no_clock_no_socket_no_runtime() {
     let crates =
         ["b2bua", "contract", "core", "presence", "proxy", "routing", "sip", "transaction"]
             .map(|name| sbc_tests::root().join(format!("sbc-node/signalling/{name}/src")));
-    for path in files("rs").iter().filter(|p| crates.iter().any(|folder| p.starts_with(folder))) {
+    // The services of a call are in `components/NAME/call`.
+    let is_service = |path: &Path| path.ancestors().any(|folder| folder.ends_with("call/src"));
+    let is_core = |path: &Path| is_service(path) || crates.iter().any(|it| path.starts_with(it));
+    for path in files("rs").iter().filter(|path| is_core(path)) {
         let text = read(path);
         if is_test(path) {
             continue;
@@ -197,6 +200,7 @@ fn modules_import_only_what_lies_below_them() {
             "outside",
             "recording",
             "served",
+            "service",
             "setup",
             "takeover",
             "waiting",

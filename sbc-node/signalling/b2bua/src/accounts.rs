@@ -20,7 +20,7 @@ pub struct Accounts<'a> {
 impl Accounts<'_> {
     /// The payer for a user. `claimed` are the numbers in its request, of which only its own count.
     /// `caller_id` is the one that the user directory has given with its password.
-    pub(crate) fn of_user(
+    pub fn of_user(
         self,
         trunk: &TrunkConfig,
         user: &UserId,
@@ -69,7 +69,7 @@ impl Accounts<'_> {
     }
 
     /// The payer for the peer of a trunk. The numbers of `invite` are international already.
-    pub(crate) fn of_trunk(self, trunk: &TrunkConfig, invite: &Message) -> Payer {
+    pub fn of_trunk(self, trunk: &TrunkConfig, invite: &Message) -> Payer {
         let number = if trunk.trusted {
             vouched_number(trunk, invite)
         } else {
@@ -124,7 +124,7 @@ impl Accounts<'_> {
 }
 
 /// The user parts by which a request names its sender.
-pub(crate) fn claimed_numbers(request: &Message) -> Vec<String> {
+pub fn claimed_numbers(request: &Message) -> Vec<String> {
     let headers = [HeaderName::PAssertedIdentity, HeaderName::From, HeaderName::Diversion];
     headers.into_iter().flat_map(|header| users_in(request, header)).collect()
 }

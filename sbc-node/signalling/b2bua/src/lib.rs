@@ -12,7 +12,7 @@
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests and responses that cross a call, and our own |
 //! | `takeover` | the decisions about calls that move between nodes, and legs that have lost their connection |
-//! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages; reports for queues and charging |
+//! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages |
 //! | `ending` | our BYE, the last record and the CDR |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |
@@ -22,6 +22,7 @@
 //! | `media_services` | prompts and DTMF |
 //! | `inbound` | the gate for all that a party causes; checks and refusals of new requests |
 //! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
+//! | `service` | the public interface for the services of a call, which are crates of their own |
 //! | `parts.rs` | the borrowers, each with the parts of a call that its operations change |
 //! | `view.rs` | the read-only view of a call, and the orders of features |
 //! | `offer_answer` | the media session and its SDP: offers, answers, encryption, DTMF, transcoding |
@@ -51,6 +52,7 @@ mod reginfo;
 mod replica;
 mod restore;
 pub mod served;
+pub mod service;
 mod setup;
 mod siprec;
 mod summary;
@@ -60,9 +62,9 @@ mod waiting;
 
 use sbc_contract as contract;
 use sbc_contract::{call_id, charging_vector, consult, media, script};
-use sbc_line_types as lines;
+
 use sbc_presence as presence;
-use sbc_queue_types as queues;
+
 use sbc_routing::{
     fleet, grounds, guard, net, passport, registrar, routing, rules, servers, stir, timer, user_id,
     zone,
@@ -70,6 +72,18 @@ use sbc_routing::{
 use sbc_sip::{digest, redact, sdp, sip, text};
 use sbc_transaction as transaction;
 use sbc_transaction::{dialog, ids};
+
+/// The data of queues that the B2BUA may use. The messages to and from the dispatcher are not among them.
+mod queues {
+    // The configuration of ring groups, queues and park slots, which are addresses that calls are routed to.
+    pub(crate) use sbc_contract::queues::{
+        Absence, Address, Queue, QueuePlan, RingGroup, RingOrder,
+    };
+    // The queue entry in a call's replicated record and in its CDR.
+    pub(crate) use sbc_contract::queues::{
+        CallRef, ContextHeader, InheritedPlace, QueueOutcome, QueueVisit,
+    };
+}
 
 pub use accounts::Accounts;
 pub use call::{Initiation, Recipient, Referral, SubKey};

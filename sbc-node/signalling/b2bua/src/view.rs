@@ -15,7 +15,7 @@ use super::offer_answer::Media;
 use crate::call_id::CallId;
 use crate::contract::{AgentAssignment, EndCause, EndedBy, RecordingState, ScreenedAs};
 use crate::ids::ShardHint;
-use crate::media::{Digit, Encryption, Play, Side};
+use crate::media::{Digit, Encryption, Side};
 use crate::net::InterfaceId;
 use crate::queues::QueueOutcome;
 use crate::routing::Trunk;
@@ -39,6 +39,10 @@ pub struct CallView<'a> {
 /// The calls of a shard, for reading only.
 pub trait CallViews {
     fn len(&self) -> usize;
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
     fn iter(&self) -> impl Iterator<Item = CallView<'_>>;
     fn get(&self, key: CallKey) -> Option<CallView<'_>>;
     fn key_of(&self, id: CallId) -> Option<CallKey>;
@@ -46,7 +50,7 @@ pub trait CallViews {
 
 /// The progress of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// No callee has answered.
     Calling,
     /// A callee has answered, and the caller does not know yet.
@@ -74,10 +78,7 @@ pub(crate) enum Order {
         to: Side,
         digit: Digit,
     },
-    /// Side A, which waits in a queue, shall hear this.
-    Play(Play),
-    /// Side A has heard the last sound of its queue, and is hung up.
-    Dismiss,
+
     /// The announcement before a refusal is over.
     Refuse,
     /// The call ends by the BYE of this side, which has waited for DTMF.

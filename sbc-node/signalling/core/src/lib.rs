@@ -8,6 +8,7 @@
 //! Only code that constructs a core depends on this crate. All other code uses `sbc-contract`.
 
 pub mod fuzz;
+mod services;
 pub mod shard;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;

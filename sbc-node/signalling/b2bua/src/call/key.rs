@@ -11,6 +11,12 @@ pub struct CallKey {
     pub(crate) id: CallId,
 }
 
+impl CallKey {
+    pub fn id(self) -> CallId {
+        self.id
+    }
+}
+
 /// The call and the dialog that a local tag belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DialogRef {

@@ -37,6 +37,7 @@ pub use owner::*;
 pub(crate) use phase::*;
 pub use recipient::*;
 pub(crate) use recording::*;
+pub use redirections::Diverted;
 pub(crate) use redirections::*;
 pub(crate) use replica::*;
 pub(crate) use services::*;

@@ -217,9 +217,9 @@ pub(crate) struct Rest {
 
 /// A party that was called and diverted the call to its current target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Diverted {
+pub struct Diverted {
     /// The trunk that pays for the diversion, if no user does.
-    pub(crate) prepaid_trunk: Option<Arc<str>>,
+    pub prepaid_trunk: Option<Arc<str>>,
     /// The URI that was called.
     pub(crate) uri: Box<str>,
     /// The diversion reason, as a token of RFC 5806 §4.

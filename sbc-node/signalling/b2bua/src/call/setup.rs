@@ -185,8 +185,8 @@ pub(crate) struct Attempt {
     pub(crate) preconditions: Option<PeerPreconditions>,
     /// The INVITE is held back until the caller's preconditions are met.
     pub(crate) awaits_caller: bool,
-    /// It has the contacts of a shared line, and has asked for the key at which they ring.
-    pub(crate) wants_appearance: bool,
+    /// It has the contacts of a user, and a service has let them wait for a reply.
+    pub(crate) has_asked_service: bool,
     pub(crate) timer: Option<TimerKey>,
     pub(crate) scripted: Option<Scripted>,
     pub(crate) signing: Signing,
@@ -265,8 +265,8 @@ pub(crate) struct Setup {
     pub(crate) stay: Option<Box<QueueStay>>,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
-    /// `None` unless a party of the call is prepaid.
-    pub(crate) credit: Option<Box<CreditChecks>>,
+    /// No INVITE leaves until the query of a service has its reply.
+    pub(crate) awaits_service: bool,
     /// The trunk of the last response, in a call with a P-Charging-Vector.
     pub(crate) responding_trunk: Option<TrunkId>,
 }
@@ -288,17 +288,6 @@ impl QueueStay {
             QueueStay::Reserves => &[],
         }
     }
-}
-
-/// The credit that a call has asked for.
-#[derive(Debug, Default)]
-pub(crate) struct CreditChecks {
-    /// No INVITE leaves until the last question has its answer.
-    pub(crate) is_waiting: bool,
-    /// The number for which the caller has credit.
-    pub(crate) dialled: Option<Box<str>>,
-    /// The parties that have credit for forwarding the call, each with the diversions up to its own.
-    pub(crate) forwarders: Vec<(crate::consult::Charge, Vec<super::Diverted>)>,
 }
 
 /// The progress of a call towards its final response.
@@ -402,7 +391,7 @@ impl Setup {
             bridged_dial: None,
             stay: None,
             early_writes: 0,
-            credit: None,
+            awaits_service: false,
             responding_trunk: None,
         })
     }

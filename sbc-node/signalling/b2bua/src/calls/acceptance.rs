@@ -10,35 +10,29 @@
 use super::call::Call;
 use crate::call::{Awaited, Leg, Step};
 use crate::contract::{EndCause, EndedBy, Prompt};
-use crate::env::{Cx, queue_plan};
-use crate::media::{Latch, Side};
+use crate::env::Cx;
+use crate::media::Side;
 use crate::message::reason::EndHeaders;
-use crate::queues::Acceptance;
+use crate::service::{self, Confirmation, ServedCall, ServedLeg};
 use crate::view::CallView;
 
 const NOT_ACCEPTED: &str = "Not Accepted";
 
-/// The question for the party on leg `b`, which has answered; `None` if it is connected at once, as a
-/// registered phone and a bot are.
-pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Acceptance> {
-    let visit = call.facts.billing().queue.as_ref().filter(|_| call.is_offer())?;
-    // The agent has accepted the call that this one replaces.
-    if call.setup()?.replaced.is_some() {
-        return None;
-    }
-    let acceptance = queue_plan(cx)?.queue(&visit.queue)?.acceptance.as_ref()?;
-    let is_outside = !b.trunk.config.users && b.trunk.config.latch != Latch::Internal;
-    is_outside.then(|| acceptance.clone())
+/// The digit that a service demands of the party on leg `b`, which has answered; `None` if it is connected at once.
+pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Confirmation> {
+    let found =
+        service::find(cx, |service| service.confirmation(cx, ServedCall(call), ServedLeg(b)));
+    found.map(|(_, confirmation)| confirmation)
 }
 
 impl Call {
     /// Asks the agent whose 2xx is held back.
-    pub(super) fn ask_to_accept(&mut self, cx: &mut Cx<'_>, question: Acceptance) {
+    pub(super) fn ask_to_accept(&mut self, cx: &mut Cx<'_>, question: Confirmation) {
         self.acknowledge_target(cx);
         // The relay learns the formats of a plain call only now.
         self.media.services_expected();
         self.process_media(cx);
-        let Acceptance { sound, timeout, .. } = question;
+        let Confirmation { sound, timeout, .. } = question;
         // A mobile network may connect the audio late, so the sound is repeated.
         let prompts = [
             Prompt::Gather { sound: None, count: 1, end_key: None, timeout },

@@ -30,7 +30,7 @@ use crate::offer_answer::msrp::has_msrp;
 use crate::restore::side::{age_step, restore_dialog, restore_transfers, restored_identity};
 use crate::restore::{group_here, knows_our_contact, renew_sdp, restored_leg};
 use crate::routing::RouteQuery;
-use crate::served::queues;
+use crate::service::{self, AdoptedRecord};
 use crate::setup::progress::keep_tag;
 use crate::sip;
 use crate::takeover::early::{ParsedRecord, restored_setup};
@@ -131,7 +131,9 @@ impl CallTable {
             return;
         };
         cx.env.stats.adopted += 1;
-        cx.env.watches.add_charged(key);
+        service::each_of_calls(cx, |service, cx| {
+            service.adopted(cx, key, AdoptedRecord::Unanswered)
+        });
         self.with(cx, key, |call, cx| {
             let plan = call.with_recording(|new, call| {
                 if let Some(recording) = &record.recording {
@@ -196,8 +198,9 @@ impl CallTable {
         };
         let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
         let Some(key) = key else { return };
-        queues::adopted(cx, record.id);
-        cx.env.watches.add_charged(key);
+        service::each_of_calls(cx, |service, cx| {
+            service.adopted(cx, key, AdoptedRecord::Answered(record))
+        });
         if obstacle.is_none() {
             let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.started_ms));
             self.answered_elsewhere.note(cx.now, &record.a.dialog, age);

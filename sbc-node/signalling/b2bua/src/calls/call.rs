@@ -286,6 +286,13 @@ impl Call {
         }
     }
 
+    /// Lets the timer of the dialogs fire no later than `at`. The next event sets it to the dialogs' deadline again.
+    pub(super) fn wake_by(&mut self, cx: &mut Cx<'_>, at: Instant) {
+        if self.timer.is_none_or(|(armed, _)| at < armed) {
+            self.arm_dialogs(cx, Some(at));
+        }
+    }
+
     pub(super) fn dialogs_timer_fired(&mut self) {
         self.timer = None;
     }

@@ -22,13 +22,14 @@ use crate::net::INTERNAL;
 use crate::offer_answer::passing::Refusal;
 use crate::recording::Recordings;
 use crate::routing::Transfers;
-use crate::served::seizures;
+use crate::served;
+use crate::service::{self, Consultation, Rejection};
 use crate::setup::answered::{LOST, is_answer_in};
 use crate::setup::attempt::offer;
 use crate::setup::dial::first_call;
-use crate::setup::invite::{self, Briefing, CallService, NewCall};
+use crate::setup::invite::{self, Briefing, NewCall, Treatment};
 use crate::setup::redirect_server;
-use crate::sip::{HeaderName, Message, value};
+use crate::sip::Message;
 use crate::view::CallViews;
 use crate::waiting::replaces::find_anywhere;
 
@@ -39,36 +40,48 @@ impl CallTable {
         if self.answered_elsewhere.has(cx.now, &request.message) {
             return cx.env.txn.forget(request.server);
         }
-        let mut briefing = None;
-        if request.flow.local == INTERNAL && request.message.has(HeaderName::TargetDialog) {
-            briefing = self.briefing(cx, &request.message);
-            if briefing.is_none() {
-                return refuse_call(cx, &request.incoming(), &Refuse::new(403, ""));
+        let briefing = match self.consultation_of(cx, &request) {
+            Ok(briefing) => briefing,
+            Err(Rejection(status, reason)) => {
+                return refuse_call(cx, &request.incoming(), &Refuse::new(status, reason));
             }
-        }
+        };
         if let Some(new) = Candidate::received(cx, request, briefing, self) {
             self.begin(cx, new);
         }
     }
 
-    /// The call that the Target-Dialog of a bot's INVITE names, if it is up on this shard, and the bot may
-    /// transfer it.
-    fn briefing(&mut self, cx: &mut Cx<'_>, invite: &Message) -> Option<Box<Briefing>> {
-        let named = invite.first::<value::DialogRef<'_>>(HeaderName::TargetDialog).ok()??;
-        let dialog = cx.env.dialogs.find(named.to_tag)?;
-        // The gateway marks the call of a `<Dial>` in its Contact.
-        let contact = invite.contact().ok().flatten().and_then(|contact| contact.uri().ok());
-        let is_dial = contact.is_some_and(|uri| uri.params().get("bridge").is_some());
-        let found = self.with(cx, dialog.call, |call, cx| {
+    /// The terms of an INVITE that a service recognises as a consultation call; `None` for any other INVITE.
+    fn consultation_of(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: &InboundRequest,
+    ) -> Result<Option<Box<Briefing>>, Rejection> {
+        // Such a call is made at the cost of another call's owner, so no peer outside the process may make one.
+        if request.flow.local != INTERNAL {
+            return Ok(None);
+        }
+        let found = service::find(cx, |service| service.consultation(cx, &request.message));
+        let Some((_, consultation)) = found else { return Ok(None) };
+        let briefing = self.briefing(cx, &consultation?).ok_or(Rejection(403, ""))?;
+        Ok(Some(briefing))
+    }
+
+    /// The terms of a consultation call, if the other call is up and the consulting party may transfer it.
+    fn briefing(&mut self, cx: &mut Cx<'_>, consultation: &Consultation) -> Option<Box<Briefing>> {
+        let Consultation { call: key, side, presents_caller } = *consultation;
+        let found = self.with(cx, key, |call, cx| {
             call.phase.up()?;
             let bridge = call.bridge();
-            let dial = if is_dial { Some(bridge.bridged_dial(cx, dialog.side)?) } else { None };
-            Some((bridge.referrer(cx, dialog.side)?, dial))
+            let dial = if presents_caller { Some(bridge.bridged_dial(cx, side)?) } else { None };
+            Some((bridge.referrer(cx, side)?, dial))
         });
         let ((owner, way), dial) = found.flatten()?;
-        let refuses = owner.trunk.config.transfers == Transfers::Refuse;
-        let briefing = Box::new(Briefing { of: dialog.call.id, owner, dial });
-        (way == Initiation::BotTransfer && !refuses).then_some(briefing)
+        // The party on that side must itself be inside the process, and its trunk must allow transfers.
+        if way != Initiation::BotTransfer || owner.trunk.config.transfers == Transfers::Refuse {
+            return None;
+        }
+        Some(Box::new(Briefing { of: key.id, owner, dial }))
     }
 
     /// Calls the phones of a user. Once one is answered, the other party is called.
@@ -101,16 +114,16 @@ impl CallTable {
                     cx.forget_ticket(Some(ticket));
                 }
             }
-            (Some(Waiter::Credit { call, is_of_caller }), Reply::Credited(result)) => {
-                self.with_dialer(cx, call, |it, cx| it.credit_answered(cx, result, is_of_caller));
+            (Some(Waiter::HeldInvite(by, call)), reply) => {
+                self.with_dialer(cx, call, |dialer, cx| dialer.release_invites(cx, by, &reply));
             }
-            (Some(Waiter::Appearance(phones)), Reply::Line(reply)) => {
-                self.with_dialer(cx, phones.call, |it, cx| {
-                    it.appearance_decided(cx, *phones, reply)
+            (Some(Waiter::HeldPhones(by, phones)), reply) => {
+                self.with_dialer(cx, phones.call, |dialer, cx| {
+                    dialer.release_phones(cx, by, *phones, &reply)
                 });
             }
-            (Some(Waiter::Seizure(asker, ask)), Reply::Line(reply)) => {
-                seizures::decided(cx, asker, &ask, reply);
+            (Some(Waiter::HeldSubscription(by, asker, ask)), reply) => {
+                served::release_subscription(cx, by, asker, &ask, &reply);
             }
             (_, _) => {}
         }
@@ -170,8 +183,8 @@ impl CallTable {
 
     /// Makes the call of an accepted INVITE, and begins its service.
     pub(super) fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
-        let dials = matches!(new.service, CallService::Dial | CallService::Brief(_));
-        let confirms = matches!(new.service, CallService::Confirm);
+        let dials = matches!(new.service, Treatment::Dial | Treatment::Brief(_));
+        let confirms = matches!(new.service, Treatment::Confirm);
         let replaced = if dials { self.find_replaced(cx, &mut new) } else { Ok(()) };
         if let Some(redirect) = new.accepted.redirect() {
             return redirect_server::answer(cx, new, &redirect);
@@ -250,7 +263,7 @@ impl Call {
         loop {
             let Some(mut dialer) = self.dialer() else { return };
             let next = dialer.next_leg(cx);
-            if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_credit(cx, *number, b)) {
+            if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_service(cx, *number, b)) {
                 continue;
             }
             if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_signature(cx, *number, b)) {

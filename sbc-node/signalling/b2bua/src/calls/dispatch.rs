@@ -29,6 +29,7 @@ use crate::recording::Recordings;
 use crate::registrar::LocatedContact;
 use crate::replica::is_writable;
 use crate::served;
+use crate::service;
 use crate::sip::{HeaderName, Message, Method, picture_update};
 use crate::takeover::hand_over::{confirming_write, is_in_transit};
 use crate::takeover::rebind::{flow_of_device, flow_of_peer};
@@ -151,9 +152,7 @@ impl CallTable {
         if found.is_none() && message.status().is_some_and(|s| (200..300).contains(&s)) {
             self.stray_ok(cx, None, message);
         }
-        if !cx.users.queues.cancelled.is_empty() {
-            served::queues::free_agents(cx);
-        }
+        service::each_of_calls(cx, |service, cx| service.after_invite_response(cx));
     }
 
     /// A response to a request inside a call.

@@ -14,6 +14,7 @@ use crate::media::Side;
 use crate::message::hide::{self, Crossing};
 use crate::message::reason::EndHeaders;
 use crate::recording::Scope;
+use crate::service;
 use crate::sip::{HeaderName, Lines, Message};
 use crate::view::Order;
 
@@ -167,7 +168,9 @@ impl Call {
         match &setup.referred {
             Some(referred) => {
                 if let Some(response) = message {
-                    cx.users.queues.note_response(referred.by.id, cx.now, response);
+                    service::each_of_calls(cx, |it, cx| {
+                        it.transfer_response(cx, referred.by, response)
+                    });
                 }
                 cx.env.transfers.push_back(Step::Failed { by: referred.by, status });
             }

@@ -18,7 +18,7 @@ use crate::invite_dialog::{DialogDue, earlier};
 use crate::media::Side;
 use crate::message::reason::{EndHeaders, cause};
 use crate::recording::UNAVAILABLE;
-use crate::served::{blf, charging, lines, queues};
+use crate::served::blf;
 use crate::sip::{Method, dtmf_relay};
 use crate::view::Order;
 
@@ -96,14 +96,7 @@ impl Call {
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
-        if cx.env.config.has_shared_lines() || !cx.users.lines.is_empty() {
-            lines::update(cx, self.view());
-        }
-        if let Some(order) = queues::sound(cx, self.view()) {
-            self.obey(cx, [order]);
-        }
-        queues::update(cx, self.view());
-        charging::update(cx, self.view());
+        self.follow_services(cx);
         last_record::release_if_done(&mut self.bridge(), cx);
 
         if self.bridge().replicator().needs_write(cx, hasher) {
@@ -267,8 +260,7 @@ impl Call {
                         cx.env.stats.digits_dropped += 1;
                     }
                 }
-                Order::Play(play) => self.play(cx, play),
-                Order::Dismiss => self.end_wait(cx),
+
                 Order::Refuse => self.announced(cx),
                 Order::HangUp { side, bye, at_ms } => {
                     self.facts.hung_up(at_ms);

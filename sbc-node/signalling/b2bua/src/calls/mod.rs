@@ -7,8 +7,7 @@ mod acceptance;
 mod adopt;
 mod bye;
 mod call;
-mod callback;
-mod component_orders;
+
 mod control;
 mod dialling;
 mod dispatch;
@@ -20,12 +19,15 @@ mod hand_over;
 mod join;
 mod outbound;
 mod pickup;
-mod queues;
+
 mod reports;
 mod roaming;
+mod service_context;
+mod services;
 mod silence;
 mod transfer;
 mod visit;
+mod waiting_room;
 
 use std::collections::VecDeque;
 

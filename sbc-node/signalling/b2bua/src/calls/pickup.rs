@@ -25,7 +25,7 @@ use crate::contract::{
     AgentAssignment, EndCause, EndedBy, LegHistory, PickupClaim, PickupMessage, PickupStep,
     PickupTarget, ResolveId, ShardAddress,
 };
-use crate::env::{Cx, GroupState, holder_of};
+use crate::env::{Cx, GroupState};
 use crate::inbound::permission;
 use crate::media::Side;
 use crate::message::uas::uas_dialog;
@@ -34,6 +34,7 @@ use crate::net::Flow;
 use crate::offer_answer::pickup::Offers;
 use crate::offer_answer::preconditions::first_offer;
 use crate::presence::call_info;
+use crate::service;
 use crate::setup::answered::write_supported;
 use crate::setup::pickup;
 use crate::sip::value::FromValue;
@@ -106,9 +107,9 @@ impl CallTable {
     ) -> Result<(), u16> {
         let held = held_call(cx, self, &claim.query).filter(|(call, _)| call.key.id == claim.call);
         let (call, side) = held.ok_or(PickupStep::GONE)?;
-        let (leg, presence) =
-            call.leg(side).zip(cx.users.presence.as_ref()).ok_or(PickupStep::GONE)?;
-        let holder = holder_of(presence, leg);
+        let leg = call.leg(side).ok_or(PickupStep::GONE)?;
+        let call_id = leg.dialog.call_id.clone();
+        let remote_tag = leg.dialog.remote_tag.clone();
         let shown = call.identity(side.other()).shown.as_deref();
         let names = (shown.unwrap_or(&leg.dialog.local).into(), call.is_private(side));
         let held = call.key;
@@ -118,7 +119,7 @@ impl CallTable {
             call.bridge().connect_held(cx, side)
         });
         let key = begun.and_then(Result::ok).and_then(|()| self.target_of(held)).ok_or(480u16)?;
-        cx.users.lines.entry(key).or_default().predecessors.push(holder);
+        service::each(cx, |service, cx| service.picked_up(cx, key, (&call_id, &remote_tag)));
         let result =
             self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, names, assignment));
         let result = result.unwrap_or(Err(PickupStep::GONE));

@@ -75,7 +75,7 @@ fn end_target(call: &mut Call, cx: &mut Cx<'_>) {
 impl Call {
     /// The call to the target failed: the transferring side may try something else.
     pub(super) fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
-        self.party_missed(cx, status);
+        self.report_failed_transfer(cx, status);
         self.bridge().notify_progress(cx, status);
         let Some(transfer) = self.phase.transfer_mut() else { return };
         transfer.target = TransferTarget::None;
@@ -332,9 +332,8 @@ impl CallTable {
         self.with(cx, key, |call, cx| {
             let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
-            let callback = cx.users.queues.calls.get(&key.id).and_then(|it| it.callback.clone());
-            let begun = to.is_some_and(|to| match callback.as_deref() {
-                Some((_, order)) => call.call_caller(cx, order).is_ok(),
+            let begun = to.is_some_and(|to| match call.continue_dial(cx) {
+                Some(is_calling) => is_calling,
                 None => call.bridge().connect_to(cx, Initiation::ClickToDial, Side::B, &to).is_ok(),
             });
             if !begun || !call.bridge().leaves_transfer(cx, Side::A) {

@@ -1,8 +1,11 @@
-//! The agents of queues as the configuration has them: the settings that take one out, and the names in its codes.
+//! Ring groups and queues as the configuration has them, and the settings that take a member out of them.
 
+use std::sync::Arc;
+
+use super::Cx;
 use crate::contract::RegistrarConfig;
-use crate::queues::{Absence, Address, QueuePlan};
-use crate::registrar::{AgentSwitch, UserSettings};
+use crate::queues::{Absence, QueuePlan};
+use crate::registrar::UserSettings;
 
 /// The setting that takes a user out of its groups and queues.
 pub(crate) fn absence(
@@ -22,23 +25,7 @@ pub(crate) fn absence(
     own.iter().all(|queue| **queue != *to).then_some(Absence::Forwarded)
 }
 
-/// The queue with this name among those of an agent.
-pub(crate) fn queue_named(plan: &QueuePlan, agent: &str, name: &str) -> Option<Address> {
-    let is_named = |queue: &&Address| queue.rsplit_once('@').is_some_and(|(own, _)| own == name);
-    plan.queues_of(agent).iter().find(is_named).cloned()
-}
-
-/// The agent that a key of this domain names, and its queue if the key is the login for one.
-pub(crate) fn read_key(
-    plan: &QueuePlan,
-    switch: AgentSwitch,
-    name: &str,
-    domain: &str,
-) -> Option<(Address, Option<Address>)> {
-    if let Some(agent) = plan.agent(&format!("{name}@{domain}")) {
-        return Some((agent.clone(), None));
-    }
-    let (agent, queue) = name.rsplit_once('*').filter(|_| switch == AgentSwitch::Login)?;
-    let agent = plan.agent(&format!("{agent}@{domain}"))?;
-    Some((agent.clone(), Some(queue_named(plan, agent, queue)?)))
+/// `None` without a registrar.
+pub(crate) fn queue_plan<'a>(cx: &'a Cx<'_>) -> Option<&'a Arc<QueuePlan>> {
+    cx.env.config.registrar.as_ref().map(|registrar| &registrar.queues)
 }

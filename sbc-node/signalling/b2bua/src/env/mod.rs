@@ -9,13 +9,13 @@ mod dialog_table;
 mod groups;
 mod held_registers;
 mod incoming;
-mod lines;
+
 pub(crate) mod names;
 mod node;
 mod peers;
 mod pickups;
 mod push;
-mod queues;
+
 mod registers;
 mod relays;
 mod users;
@@ -30,12 +30,12 @@ pub(crate) use dialog_lookups::*;
 pub(crate) use groups::*;
 pub use held_registers::*;
 pub use incoming::*;
-pub(crate) use lines::*;
+
 pub use node::NodeState;
 pub(crate) use peers::*;
 pub(crate) use pickups::*;
 pub(crate) use push::Sleeper;
-pub(crate) use queues::*;
+
 pub use registers::*;
 pub(crate) use relays::*;
 pub use users::*;
@@ -43,6 +43,7 @@ pub(crate) use waiting::*;
 pub use wiretap::Sighting;
 pub(crate) use wiretap::Traced;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::panic::Location;
@@ -161,6 +162,10 @@ pub(crate) enum ResolveFor {
     },
 }
 
+/// The index of a service in the shard's list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ServiceId(pub(crate) usize);
+
 /// A timer of the shard's calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timer {
@@ -186,6 +191,9 @@ pub struct Env {
     pub script: Option<Box<dyn Script>>,
     pub wiretap: Wiretap,
     pub watches: Watches,
+    /// The services of calls; `None` while one of their hooks runs. Only `service/list.rs` knows the type, because
+    /// the hooks take types that are built on this one.
+    pub services: Option<Box<dyn Any + Send>>,
     pub stats: Stats,
     pub bugs: Bugs,
     /// For tests: the kinds of request that have come to the gate. `None` collects nothing.

@@ -7,11 +7,11 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::held_registers::HeldRegisters;
-use super::lines::CallLines;
+
 use super::push::Push;
-use super::queues::Queues;
+
 use super::registers::Cache;
-use crate::call::CallKey;
+
 use crate::call_id::CallId;
 use crate::presence::{Presence, UserCall};
 use crate::registrar::{LocatedContact, Registrar};
@@ -29,10 +29,8 @@ pub struct Users {
     /// Unsolicited NOTIFYs that wait for their response, by the id of their transaction.
     pub unsolicited_mwi: HashMap<u64, PendingMwi>,
     pub blf: HashMap<CallId, BlfState>,
-    /// The calls with a phone of a shared line.
-    pub lines: HashMap<CallKey, CallLines>,
+
     pub push: Push,
-    pub queues: Queues,
 }
 
 /// A stored message on its way to one phone.
@@ -61,9 +59,6 @@ impl Users {
             && self.deliveries.is_empty()
             && self.unsolicited_mwi.is_empty()
             && self.blf.is_empty()
-            && self.lines.is_empty()
-            && self.queues.calls.is_empty()
-            && self.queues.cancelled.is_empty()
             && !self.push.has_sleepers()
     }
 }

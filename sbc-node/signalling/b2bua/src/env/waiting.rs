@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use super::dialog_lookups::{DialogLookups, PendingLookup};
 use super::incoming::{InboundRequest, Refuse, Sender};
 use super::pickups::{Pickup, PickupStage};
-use super::{Cx, ResolveFor};
+use super::{Cx, ResolveFor, ServiceId};
 use crate::call::{CallKey, PendingRequest};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Findings, Question};
@@ -110,12 +110,12 @@ pub(crate) enum Waiter {
     Contact { call: CallKey, ticket: Option<u64> },
     /// `on_failure` looks something up. With `over`, the plan's next target is tried afterwards.
     Failure { call: CallKey, ticket: u64, over: bool },
-    /// A prepaid call waits for its credit. With `is_of_caller`, the caller pays or has asked for it.
-    Credit { call: CallKey, is_of_caller: bool },
-    /// The phones of a shared line wait for the key at which they ring.
-    Appearance(Box<PendingPhones>),
-    /// A SUBSCRIBE for `line-seize` waits for its key. The answer goes to this shard, with this id.
-    Seizure((u32, ResolveId), Box<Ask>),
+    /// The INVITEs of a call wait for the reply to a service's query.
+    HeldInvite(ServiceId, CallKey),
+    /// The phones of a called user wait for the same.
+    HeldPhones(ServiceId, Box<PendingPhones>),
+    /// A SUBSCRIBE waits for the same. Its response goes to this shard, with this id.
+    HeldSubscription(ServiceId, (u32, ResolveId), Box<Ask>),
     /// Waits until the cluster has answered whether a limit has capacity.
     Admission(PendingAdmission),
     /// Waits for an external system that knows its user.
@@ -149,9 +149,9 @@ impl Waiter {
             Waiter::Candidate { .. }
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
-            | Waiter::Appearance(_)
-            | Waiter::Seizure(..)
-            | Waiter::Credit { .. } => WaitsFor::Service,
+            | Waiter::HeldPhones(..)
+            | Waiter::HeldSubscription(..)
+            | Waiter::HeldInvite(..) => WaitsFor::Service,
             Waiter::Admission(_) => WaitsFor::Admission,
             Waiter::User(_) | Waiter::Forwarder(..) => WaitsFor::User,
             Waiter::Dialog(_) => WaitsFor::Dialog,
@@ -179,9 +179,9 @@ impl Waiter {
             Waiter::Address(_)
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
-            | Waiter::Credit { .. }
-            | Waiter::Appearance(_)
-            | Waiter::Seizure(..)
+            | Waiter::HeldInvite(..)
+            | Waiter::HeldPhones(..)
+            | Waiter::HeldSubscription(..)
             | Waiter::Forwarder(..)
             | Waiter::Admission(
                 PendingAdmission::Contact(_)

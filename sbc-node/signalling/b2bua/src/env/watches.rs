@@ -1,29 +1,22 @@
-//! The calls and dialogs of a shard that components watch. The calls bound them.
+//! The dialogs of a shard that components watch. The calls bound them.
 
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 
 use super::Env;
-use crate::call::{CallKey, RecorderId};
-use crate::contract::{ChargedCall, Event, Output, WatchReport};
+use crate::call::RecorderId;
+use crate::contract::{Event, Output, WatchReport};
 
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// Each call with its last report; `None` before the first.
-    pub(crate) charged: HashMap<CallKey, Option<ChargedCall>>,
     legs: HashSet<Arc<str>>,
     recorders: HashMap<RecorderId, Arc<str>>,
 }
 
 impl Watches {
     pub fn is_empty(&self) -> bool {
-        self.charged.is_empty() && self.legs.is_empty() && self.recorders.is_empty()
-    }
-
-    /// The call may have credit, so it is reported from the end of this event on.
-    pub(crate) fn add_charged(&mut self, call: CallKey) {
-        self.charged.entry(call).or_default();
+        self.legs.is_empty() && self.recorders.is_empty()
     }
 
     pub(crate) fn has_leg(&self, tag: &str) -> bool {

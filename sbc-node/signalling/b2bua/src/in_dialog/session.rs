@@ -18,7 +18,7 @@ use crate::message::reason::cause;
 use crate::message::{body, early_media, hide, wire};
 use crate::offer_answer::passing::Role;
 use crate::parts::Bridge;
-use crate::served::lines;
+use crate::service::{self, ServedCall};
 use crate::sip::{HeaderName, Message, Method};
 
 impl Bridge<'_> {
@@ -54,7 +54,8 @@ impl Bridge<'_> {
             return agent.answer(cx, &pending, 422, &[(HeaderName::MinSe, min_se.to_string())]);
         }
         agent.refresh_peer(cx, request);
-        lines::note_offer(cx, self.view(), side, request);
+        let call = ServedCall(self.view());
+        service::each_of_calls(cx, |service, cx| service.session_request(cx, call, side, request));
         let is_new_identity = self.parties(fork).identify(cx, side, request);
 
         // Each leg has its own session timer, so a refresh does not cross.

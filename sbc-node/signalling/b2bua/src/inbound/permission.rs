@@ -6,7 +6,7 @@
 //! ```
 //!
 //! No other file of the core asks the routes or these limits. `tests/tidy/layers.rs` checks that, and names
-//! the three that address a trunk directly. Credit is asked for where each INVITE leaves (`setup/credit.rs`).
+//! the three that address a trunk directly. Credit is asked for where each INVITE leaves (`setup/services.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,6 +11,7 @@ use crate::contract::{AudioEventKind, DIGITS_MAX, DtmfDigits, GatherEnd, Obstacl
 use crate::env::Cx;
 use crate::media::{Digit, Play, PlayMode, Side};
 use crate::offer_answer::Media;
+use crate::service::{self, ServedCall};
 use crate::view::{CallView, Order, Progress};
 
 /// The duration of a DTMF digit that an application sends.
@@ -113,11 +114,7 @@ impl Services {
         let id = call.key.id;
         let services = self.of_mut(side);
         let Some(gathering) = &mut services.gather else {
-            if call.waiting_room().is_some()
-                && let Some(known) = cx.users.queues.calls.get_mut(&id)
-            {
-                known.pressed = Some(digit.key());
-            }
+            service::each_of_calls(cx, |service, _| service.digit(ServedCall(call), digit));
             if services.listens {
                 raise(cx, id, side, AudioEventKind::Digit(digit));
             }

@@ -10,6 +10,7 @@ use crate::message::wire;
 use crate::presence::Package;
 use crate::registrar::dialled_name;
 use crate::routing::Plan;
+use crate::service;
 use crate::setup::users;
 use crate::sip::{Message, Method};
 
@@ -82,7 +83,9 @@ fn named_by_route(cx: &Cx<'_>, request: &Message, plan: &Plan) -> Option<String>
 fn is_known(cx: &Cx<'_>, request: &Message, aor: &str) -> bool {
     let is_list = cx.users.presence.as_ref().is_some_and(|it| it.members_of(aor).is_some());
     let watches = request.method() == Some(&Method::Subscribe);
-    is_user(cx, aor) || is_list || (watches && super::agents::is_key_lit(cx, aor).is_some())
+    is_user(cx, aor)
+        || is_list
+        || (watches && service::find(cx, |it| it.is_key_lit(cx, aor)).is_some())
 }
 
 fn is_user(cx: &Cx<'_>, aor: &str) -> bool {

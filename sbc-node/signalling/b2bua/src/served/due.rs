@@ -1,9 +1,10 @@
 //! Carries out the requests, updates and writes that the presence service has made due.
 
 use super::notify::send_notify;
-use crate::contract::Record;
+use crate::contract::{Record, WatchReport};
 use crate::env::Cx;
 use crate::presence::Due;
+use crate::service;
 
 /// Sends the requests and updates that have become due.
 pub fn flush(cx: &mut Cx<'_>) {
@@ -21,7 +22,7 @@ pub fn flush(cx: &mut Cx<'_>) {
             Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
             Due::ReadSettings => {
                 super::note_all_settings(cx);
-                cx.end_former_lines();
+                service::each(cx, |service, cx| service.users_changed(cx));
             }
             Due::Broadcast(update) => {
                 for shard in 0..cx.env.node.shards() {
@@ -30,7 +31,7 @@ pub fn flush(cx: &mut Cx<'_>) {
             }
             Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
             Due::RetryMessage { aor, phone } => super::messages::retry(cx, &aor, phone),
-            Due::Line(report) => cx.report_line(report),
+            Due::Line(report) => cx.env.report_watched(WatchReport::Line(report)),
             Due::Store(row) => cx.store_at_once(Record::User(row)),
             Due::SendUpdate { aor, update } => {
                 let config = cx.env.config.clone();

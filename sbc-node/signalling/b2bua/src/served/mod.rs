@@ -4,32 +4,28 @@
 //! ```text
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
-//! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ agents.rs ─▶ the BLF of an agent's key
-//! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a DND or forwarding key ─▶ feature_keys.rs ─▶ the user's settings ─▶ NOTIFY to all its phones
 //! contacts change ─▶ contacts.rs ─▶ NOTIFY of the `reg` event
-//! a call changes ─▶ lines.rs ─ report ─▶ the switchboard of shared lines ─ order ─▶ the lights of all phones
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
 mod addressee;
-pub mod agents;
+
 pub(super) mod blf;
-mod callbacks;
-pub(super) mod charging;
+
 pub mod contacts;
 mod due;
 mod feature_keys;
 mod key_refresh;
-pub(super) mod lines;
+
 mod messages;
 mod mwi;
 mod notify;
 mod push;
-pub(super) mod queues;
+
 mod requests;
 mod roaming;
-pub(super) mod seizures;
+mod services;
 
 use super::call::Recipient;
 use super::env::{Cx, Sent, users_trunk};
@@ -38,6 +34,7 @@ use super::setup::users;
 use crate::contract::Input;
 use crate::presence::{PresenceUpdate, WatcherRoute};
 use crate::registrar::Device;
+use crate::service;
 use crate::sip::Method;
 
 pub use due::flush;
@@ -46,7 +43,8 @@ pub use notify::event;
 pub use push::{pushed, wake, wake_for_refresh};
 pub use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub use roaming::phone_arrived;
-pub use seizures::serve;
+pub(crate) use services::release_subscription;
+pub use services::serve;
 
 /// Sends an update to the shard that owns a user.
 pub fn send_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {
@@ -82,14 +80,17 @@ pub fn note_registration(cx: &mut Cx<'_>, aor: &str) {
     note_settings(cx, aor);
 }
 
-fn note_settings(cx: &mut Cx<'_>, aor: &str) {
+/// Reports the settings of a watched user to presence, or the state of a key that a service owns.
+pub(crate) fn note_settings(cx: &mut Cx<'_>, aor: &str) {
     if !cx.users.presence.as_ref().is_some_and(|presence| presence.is_watched(aor)) {
         return;
     }
     let settings = settings_of(cx, aor);
-    // The key of an agent is lit like that of a user who does not want to be disturbed.
-    let is_on = agents::is_key_lit(cx, aor)
-        .unwrap_or_else(|| settings.as_ref().is_some_and(|settings| settings.do_not_disturb));
+    // The key of a service is lit like that of a user who does not want to be disturbed.
+    let is_on = match service::find(cx, |service| service.is_key_lit(cx, aor)) {
+        Some((_, is_lit)) => is_lit,
+        None => settings.as_ref().is_some_and(|settings| settings.do_not_disturb),
+    };
     if let Some(presence) = &mut cx.users.presence {
         presence.set_do_not_disturb(cx.now, aor, is_on);
         presence.set_settings(cx.now, aor, settings);

@@ -15,6 +15,7 @@ use crate::message::{secure, wire};
 use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate, bad_event};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
+use crate::service;
 use crate::setup::users;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -64,8 +65,9 @@ pub fn takes(
     match allowed(cx, message, sender, &aor) {
         Ok(sender_aor) => {
             let envelope = messages::envelope(cx, message, &sender.trunk, None, &aor);
+            let other = service::find(cx, |service| service.served_address(cx, message, &aor));
             let question = Ask {
-                aor: super::seizures::served_address(cx, message, aor),
+                aor: other.map_or(aor, |(_, address)| address),
                 message: message.clone(),
                 flow: incoming.flow,
                 sender: sender_aor,
@@ -165,7 +167,10 @@ pub(super) fn allowed(
 fn ask(cx: &mut Cx<'_>, pending: PendingRequest, trunk: &Arc<Trunk>, ask: Ask) {
     let owner = users::owner(cx, &ask.aor);
     let own = cx.env.node.shard();
-    if owner == own && !super::seizures::is_for_line(&ask.message) {
+    // A subscription to a shared line may have to wait for its service, so it always takes the way between shards.
+    let may_wait = ask.message.method() == Some(&Method::Subscribe)
+        && Package::of(&ask.message).is_some_and(Package::is_of_shared_line);
+    if owner == own && !may_wait {
         let answer = answer(cx, &ask);
         return respond(cx, &pending, trunk, &answer);
     }

@@ -8,7 +8,7 @@ use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::signature::SignedCall;
-use super::{lines, preconditions, users, visit};
+use super::{preconditions, users, visit};
 use crate::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, QueueStay, Recipient, Scripted,
 };
@@ -28,6 +28,7 @@ use crate::offer_answer::preconditions::first_offer;
 use crate::parts::Dialer;
 use crate::routing::{Hop, MediaSecurity, TrunkConfig};
 use crate::servers::{Precedence, Server};
+use crate::service::{self, ServedLeg};
 use crate::sip::{self, HeaderName, Lines, MAX_FORWARDS, Message, Method, UriRef};
 
 /// Resolved addresses tried for each target at most.
@@ -81,7 +82,7 @@ impl Dialer<'_> {
     /// The new leg of the next attempt that has an address and no INVITE yet. It must be passed to
     /// [`Dialer::invite`], or its attempt be ended.
     pub(crate) fn next_leg(&mut self, cx: &mut Cx<'_>) -> Option<(u16, Box<Leg>)> {
-        if self.setup.credit.as_ref().is_some_and(|credit| credit.is_waiting) {
+        if self.setup.awaits_service {
             return None;
         }
         loop {
@@ -236,7 +237,7 @@ impl Dialer<'_> {
             offer.as_deref().unwrap_or_default(),
             cx.ids().rng(),
         );
-        lines::name_appearance(cx, &mut out, key.id, &leg);
+        service::each_of_calls(cx, |it, cx| it.write_invite(cx, key, ServedLeg(&leg), &mut out));
         let to = &hop.trunk.config;
         let signed = SignedCall::new(&self.account, search, setup.referred.as_ref(), hop);
         let signatures = signed.signatures(cx, attempt.signing.passports());
@@ -419,7 +420,9 @@ impl Dialer<'_> {
         // A member declines only for itself.
         if is_member && failure.status >= 600 {
             if let (Some(referred), Some(response)) = (&self.setup.referred, &failure.message) {
-                cx.users.queues.note_response(referred.by.id, cx.now, response);
+                service::each_of_calls(cx, |it, cx| {
+                    it.transfer_response(cx, referred.by, response)
+                });
             }
             failure.status = 486;
             // The caller learns of a block if no other member takes the call.

@@ -4,7 +4,7 @@
 //! The target is reached as that of the bot's REFER would be: by the rules of the first call's owner, and
 //! at that owner's cost.
 
-use super::invite::{self, Accepted, Briefing, CallService, NewCall};
+use super::invite::{self, Accepted, Briefing, NewCall, Treatment};
 use crate::call::BridgedDial;
 use crate::env::{Candidate, Cx, Refuse};
 use crate::sip::{self, Edit, HeaderName, Message};
@@ -32,7 +32,7 @@ impl Candidate {
             Err(reject) => return self.refused(cx, reject.into()),
         };
         let accepted = Accepted::unrouted(&self, permit);
-        Some(NewCall { candidate: self, accepted, service: CallService::Brief(briefing) })
+        Some(NewCall { candidate: self, accepted, service: Treatment::Brief(briefing) })
     }
 }
 

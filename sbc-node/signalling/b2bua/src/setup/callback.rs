@@ -14,9 +14,10 @@ use crate::inbound::permission::first_trunk;
 use crate::message::wire;
 use crate::net::Flow;
 use crate::presence::uri_of;
-use crate::queues::{CallbackOrder, QueueOutcome, QueueVisit};
+
 use crate::routing::{Plan, RejectCause, Trunk};
 use crate::script::Hook;
+use crate::service::{Dial, RingTarget};
 use crate::sip::UriRef;
 use crate::user_id::UserId;
 
@@ -61,31 +62,39 @@ pub(crate) fn way_to_agents(cx: &Cx<'_>) -> Option<(Arc<Trunk>, Flow)> {
     Some((trunk, flow))
 }
 
-/// The call to the agent, before it is in the table of calls.
-pub(crate) struct AgentCall(First);
+/// The call to the first party of a service's [`Dial`], before it is in the table of calls.
+pub(crate) struct AgentCall {
+    first: First,
+    uri: String,
+    target: RingTarget,
+}
 
 impl AgentCall {
     /// `None` if this node makes no calls at the moment.
-    pub(crate) fn new(cx: &mut Cx<'_>, order: &CallbackOrder) -> Option<AgentCall> {
+    pub(crate) fn new(cx: &mut Cx<'_>, dial: Dial) -> Option<AgentCall> {
         let (trunk, flow) = way_to_agents(cx)?;
-        let from = format!("\"Callback\" <{}>", uri_of(&order.to));
-        let invite = own_invite(cx, &trunk, &uri_of(&order.agent), &from)?;
-        let user =
-            Originator::of_owner(cx, Owner::new(None, trunk, Some(UserId::new(&*order.queue))));
-        let (aor, to) = (Box::from(&*order.queue), Box::from(&*order.to));
-        Some(AgentCall(First { user, flow, invite, plan: Plan::default(), aor, to }))
+        let uri = uri_of(&dial.first);
+        let invite = own_invite(cx, &trunk, &uri, &dial.from)?;
+        let owner = Owner::new(None, trunk, Some(UserId::new(&*dial.owner)));
+        let first = First {
+            user: Originator::of_owner(cx, owner),
+            flow,
+            invite,
+            plan: Plan::default(),
+            aor: Box::from(&*dial.owner),
+            to: Box::from(&*dial.second),
+        };
+        Some(AgentCall { first, uri, target: dial.target })
     }
 
-    /// The call. It has no plan yet, because the agent passes the gate as for any offer.
-    pub(crate) fn open(self, cx: &mut Cx<'_>, key: CallKey, order: &CallbackOrder) -> Opening {
-        let owner = self.0.user.owner().clone();
-        let mut opening = self.0.open(cx, key);
-        let member = Member { ring: order.ring, is_together: false };
-        let uri = uri_of(&order.agent).into();
+    /// The call. It has no plan yet, because the first party passes the gate as the target of a transfer does.
+    pub(crate) fn open(self, cx: &mut Cx<'_>, key: CallKey) -> Opening {
+        let owner = self.first.user.owner().clone();
+        let mut opening = self.first.open(cx, key);
+        let member = Member { ring: self.target.ring, is_together: false };
         opening.setup.search.redirections =
-            Redirections::referred(Initiation::Offer, uri, owner, Some(member));
-        let (queue, agent) = (order.queue.clone(), Some(order.agent.clone()));
-        opening.facts.queued(QueueVisit { agent, ..QueueVisit::new(queue, QueueOutcome::Offer) });
+            Redirections::referred(Initiation::Offer, self.uri.into(), owner, Some(member));
+        opening.facts.queued(*self.target.entry);
         opening
     }
 }

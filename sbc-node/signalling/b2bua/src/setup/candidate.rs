@@ -8,8 +8,8 @@
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
 use super::announce::announcement;
-use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
-use super::{blocked, codes, lines, pickup, replacing, screening, signature, users, verstat};
+use super::invite::{self, Accepted, Briefing, NewCall, NotYet, Treatment};
+use super::{blocked, codes, pickup, replacing, screening, signature, users, verstat};
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
@@ -22,6 +22,7 @@ use crate::net::INTERNAL;
 use crate::routing::{Claims, Field, RejectCause};
 use crate::rules::{Draft, Name, Part};
 use crate::script::{Hook, HookResult, Scene, Vars};
+use crate::service::{self, IncomingInvite, Rejection};
 use crate::sip::{HeaderName, Message, UriRef};
 use crate::view::CallViews;
 
@@ -96,10 +97,13 @@ impl Candidate {
         {
             return candidate.refuse_audibly(cx, refuse, calls.len());
         }
-        match lines::held_call(cx, &candidate) {
-            Ok(Some(query)) => return pickup::begin(cx, calls, candidate, query),
-            Ok(None) => {}
-            Err(refuse) => return candidate.refused(cx, refuse),
+        let invite = IncomingInvite(&candidate);
+        match service::find_of_calls(cx, None, |service, cx| service.pickup(cx, invite)) {
+            Some((_, Ok(query))) => return pickup::begin(cx, calls, candidate, query),
+            Some((_, Err(Rejection(status, reason)))) => {
+                return candidate.refused(cx, Refuse::new(status, reason));
+            }
+            None => {}
         }
         if let Some(query) = pickup::query(cx, calls, &candidate) {
             return pickup::begin(cx, calls, candidate, query);
@@ -226,7 +230,7 @@ impl Candidate {
                 }
                 Ok(accepted) => {
                     pickup::address_anonymous_caller(cx, &mut self);
-                    return Some(NewCall { candidate: self, accepted, service: CallService::Dial });
+                    return Some(NewCall { candidate: self, accepted, service: Treatment::Dial });
                 }
                 Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, refuse, calls),
                 Err(NotYet::Capacity(request)) if cx.may_wait_for_capacity() => {
@@ -287,7 +291,7 @@ impl Candidate {
         let admitted = cx.env.routing.admit_source(cx.now, &self.sender.trunk, &mut self.claims);
         let Ok(permit) = admitted else { return self.refused(cx, why) };
         let accepted = Accepted::unrouted(&self, permit);
-        Some(NewCall { candidate: self, accepted, service: CallService::Announce(Box::new(why)) })
+        Some(NewCall { candidate: self, accepted, service: Treatment::Announce(Box::new(why)) })
     }
 
     /// The last step of a candidate that is refused.
@@ -320,7 +324,7 @@ impl Candidate {
         self.pickup.as_ref().is_some_and(|pickup| matches!(pickup.stage, PickupStage::Found(..)))
     }
 
-    pub(super) fn originator(&self) -> Originator {
+    pub(crate) fn originator(&self) -> Originator {
         Originator::of_sender(&self.sender, &self.named, self.asserted.clone())
     }
 
@@ -347,7 +351,7 @@ impl Candidate {
         let fields = self.fields.clone();
         let refuse = Refuse { sender, call, fields, identity: self.cdr_identity(), ..refuse };
         refusal::refuse_call(cx, &received.incoming(), &refuse);
-        lines::call_refused(cx, self);
+        service::each_of_calls(cx, |service, cx| service.invite_rejected(cx, IncomingInvite(self)));
     }
 
     fn decide(&mut self, decision: Decision) {

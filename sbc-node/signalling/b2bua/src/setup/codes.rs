@@ -5,24 +5,26 @@ use bytes::Bytes;
 
 use super::clearance;
 use super::forward::settings_of;
-use super::invite::{self, Accepted, CallService, NewCall};
+use super::invite::{self, Accepted, NewCall, Treatment};
 use crate::call::{Answered, Leg, Setup};
 use crate::contract::Event;
 use crate::dialog::Dialog;
-use crate::env::{Candidate, Cx, Refuse, queue_named, queue_plan, read_key};
+use crate::env::{Candidate, Cx, Refuse};
 use crate::inbound::originator::Originator;
 use crate::media::StreamKind;
 use crate::message::{body, wire};
-use crate::queues::{Address, AgentChange};
-use crate::registrar::{AgentCode, AgentSwitch, UserSettings, Wish};
+
+use crate::registrar::{UserSettings, Wish};
 use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
+use crate::service::{self, Rejection};
 use crate::sip::{HeaderName, Message};
 
 /// A feature code that a user has dialled.
 pub(super) enum Code {
     Settings(Wish),
-    Agent(AgentSwitch, AgentCode),
+    /// The digits of a code that a service carries out.
+    Service(String),
 }
 
 pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
@@ -31,10 +33,10 @@ pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
     }
     let codes = &cx.env.config.registrar.as_ref()?.policy.codes;
     let dialled = candidate.named.request_uri().ok()?.user_decoded();
-    match codes.read_agent(&dialled) {
-        Some((switch, code)) => Some(Code::Agent(switch, code)),
-        None => codes.read(&dialled).map(Code::Settings),
+    if codes.read_agent(&dialled).is_some() {
+        return Some(Code::Service(dialled.into_owned()));
     }
+    codes.read(&dialled).map(Code::Settings)
 }
 
 /// Carries out a code. Returns the call that confirms it.
@@ -49,61 +51,22 @@ pub(super) fn carry_out(
         Code::Settings(wish) => {
             change(cx, &candidate.originator(), &candidate.request.message, wish)
         }
-        Code::Agent(switch, code) => set_agent(cx, &candidate, *switch, code),
+        Code::Service(dialled) => pass_to_service(cx, &candidate, dialled),
     });
     if let Err(refuse) = done {
         return candidate.refused(cx, refuse);
     }
     let accepted = Accepted::unrouted(&candidate, Permit::none());
-    Some(NewCall { candidate, accepted, service: CallService::Confirm })
+    Some(NewCall { candidate, accepted, service: Treatment::Confirm })
 }
 
-/// The caller, if it is an agent and its change can be written.
-fn agent_of(cx: &Cx<'_>, candidate: &Candidate) -> Result<Address, Refuse> {
+fn pass_to_service(cx: &mut Cx<'_>, candidate: &Candidate, dialled: &str) -> Result<(), Refuse> {
     let user = candidate.sender.owner(&candidate.named);
-    let agent = user
-        .as_ref()
-        .zip(cx.env.config.registrar.as_ref())
-        .and_then(|(user, config)| config.queues.agent(config.main_address(user)).cloned());
-    let agent = agent.ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
-    if cx.env.node.lacks_majority() { Err(Refuse::new(503, "")) } else { Ok(agent) }
-}
-
-fn set_agent(
-    cx: &mut Cx<'_>,
-    candidate: &Candidate,
-    switch: AgentSwitch,
-    code: &AgentCode,
-) -> Result<(), Refuse> {
-    let agent = agent_of(cx, candidate)?;
-    let plan = queue_plan(cx).ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
-    let own_queue =
-        |name: &str| queue_named(plan, &agent, name).filter(|_| switch == AgentSwitch::Login);
-    let (is_on, queue) = match code {
-        AgentCode::Set(is_on) => (*is_on, None),
-        AgentCode::Leave(name) => (
-            false,
-            Some(own_queue(name).ok_or_else(|| Refuse::new(403, "Not A Queue Of This Agent"))?),
-        ),
-        AgentCode::Key(name) => {
-            let domain = agent.rsplit_once('@').map_or("", |(_, domain)| domain);
-            match (read_key(plan, switch, name, domain), own_queue(name)) {
-                (Some((owner, queue)), _) if owner == agent => {
-                    (!cx.users.queues.is_on(&agent, switch, queue.as_ref()), queue)
-                }
-                (None, Some(queue)) => (true, Some(queue)),
-                (Some(_), _) | (None, None) => {
-                    return Err(Refuse::new(403, "Key Of Another Agent"));
-                }
-            }
-        }
-    };
-    let change = match switch {
-        AgentSwitch::Login => AgentChange { logged_in: Some(is_on), queue, paused: None },
-        AgentSwitch::Pause => AgentChange { paused: Some(is_on), ..AgentChange::default() },
-    };
-    cx.event(Event::Agent { agent, change });
-    Ok(())
+    match service::find_mut(cx, |service, cx| service.feature_code(cx, user.as_ref(), dialled)) {
+        Some((_, Ok(()))) => Ok(()),
+        Some((_, Err(Rejection(status, reason)))) => Err(Refuse::new(status, reason)),
+        None => Err(Refuse::new(404, "")),
+    }
 }
 
 /// The gate for every change of settings that a phone asks for. `request` has the code or the key.

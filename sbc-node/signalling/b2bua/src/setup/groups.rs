@@ -2,7 +2,7 @@
 //!
 //! A ring group forwards the call to each of its members (`redirect.rs`), so every one of them passes the
 //! routes, the script, the limits and the tenant of the group. A queue or a slot lets the waiting room
-//! answer (`shard/waiting_room.rs`); `served/queues.rs` goes on from there.
+//! answer (`shard/waiting_room.rs`); the service of queues goes on from there.
 
 use super::redirect::diverting_uri;
 use super::{loops, users, visit};
@@ -20,6 +20,7 @@ use crate::queues::{
 };
 use crate::registrar::is_public_number;
 use crate::routing::{Claims, TrunkConfig};
+use crate::service;
 use crate::user_id::UserId;
 
 impl Dialer<'_> {
@@ -68,7 +69,8 @@ impl Dialer<'_> {
             RingOrder::All => members.sort_by_key(|member| is_outside(cx, member)),
             RingOrder::Listed => {}
             RingOrder::LongestIdle => members.sort_by_key(|member| {
-                (is_outside(cx, member), cx.users.queues.agent(member).idle_since_ms)
+                let idle = service::find(cx, |service| service.idle_since_ms(member));
+                (is_outside(cx, member), idle.map_or(0, |(_, since_ms)| since_ms))
             }),
         }
         members
@@ -101,19 +103,20 @@ impl Dialer<'_> {
             let visit = QueueVisit { inherited: Some(place), ..visit(QueueOutcome::Other) };
             return self.call_waiting_room(cx, number, name, visit);
         }
-        let is_open = queue.is_open(cx.env.routing.table().zone(), cx.unix_ms() / 1_000);
-        let (outcome, reason, failure) = if !is_open {
-            (QueueOutcome::Closed, "time-of-day", Failure::own(480, AttemptCause::Forwarded))
-        } else if cx.users.queues.is_unattended(name.aor()) {
-            (QueueOutcome::Unattended, "unavailable", Failure::own(480, AttemptCause::Forwarded))
-        } else if cx.users.queues.is_full(name.aor()) {
-            (QueueOutcome::Full, "user-busy", Failure::own(486, AttemptCause::Full(None)))
-        } else {
+        let Some((_, outcome)) = service::find(cx, |it| it.turns_away(cx, name.aor())) else {
             return self.call_waiting_room(cx, number, name, visit(QueueOutcome::Other));
+        };
+        // The reason is that of the Diversion header for the queue's fallback (RFC 5806 §4).
+        let (reason, failure) = if outcome == QueueOutcome::Full {
+            ("user-busy", Failure::own(486, AttemptCause::Full(None)))
+        } else if outcome == QueueOutcome::Closed {
+            ("time-of-day", Failure::own(480, AttemptCause::Forwarded))
+        } else {
+            ("unavailable", Failure::own(480, AttemptCause::Forwarded))
         };
         self.account.facts.queued(visit(outcome));
         // The user that tries to park a call in a taken slot keeps the call.
-        let fallback = queue.fallback.as_ref().filter(|_| !queue.is_slot);
+        let fallback = if queue.is_slot { None } else { queue.fallback.as_ref() };
         let way = Initiation::GroupFallback;
         let contact =
             fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, uri_of(to), reason));

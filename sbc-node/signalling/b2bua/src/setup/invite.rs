@@ -25,17 +25,18 @@ use crate::routing::{
     RejectCause, RouteQuery, Trunk,
 };
 use crate::script::Vars;
+use crate::service::{self, ServedLeg};
 use crate::sip::{HeaderName, Message};
 
 /// An INVITE that becomes a call.
 pub(crate) struct NewCall {
     pub(crate) candidate: Box<Candidate>,
     pub(crate) accepted: Box<Accepted>,
-    pub(crate) service: CallService,
+    pub(crate) service: Treatment,
 }
 
-/// The service that the caller of a new call gets.
-pub(crate) enum CallService {
+/// The treatment that the caller of a new call gets.
+pub(crate) enum Treatment {
     /// The targets of the plan are tried.
     Dial,
     /// The same for the target of a bot's warm transfer.
@@ -385,7 +386,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         identity: candidate.cdr_identity(),
         ..Billing::default()
     };
-    if let CallService::Brief(briefing) = &service {
+    if let Treatment::Brief(briefing) = &service {
         billing.user = briefing.owner.payer().map(Into::into);
         billing.transfer_of = Some(briefing.of);
     }
@@ -407,8 +408,8 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     setup.search.redirections.caller = caller;
     setup.search.claims = accepted.claims;
     match service {
-        CallService::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
-        CallService::Brief(briefing) => {
+        Treatment::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
+        Treatment::Brief(briefing) => {
             let target = received.request_uri_str().into();
             setup.search.redirections =
                 Redirections::referred(Initiation::BotTransfer, target, briefing.owner, None);
@@ -417,15 +418,15 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
                 briefing.dial.as_ref().map(|it| it.caller_id.clone());
             setup.bridged_dial = briefing.dial;
         }
-        CallService::Confirm => {}
-        CallService::Announce(why) => {
+        Treatment::Confirm => {}
+        Treatment::Announce(why) => {
             let route = route_of(&why).into();
             let Refuse { status, reason, cause, about, .. } = *why;
             facts.refused(route, cause.map(|cause| Box::new(Refused { cause, about })));
             setup.refuse(FinalRefusal::own(status, reason.into()));
         }
     }
-    super::lines::call_begins(cx, key, &a, received);
+    service::each_of_calls(cx, |it, cx| it.call_began(cx, key, ServedLeg(&a), received));
     cx.env.dialogs.begun(a_tag, key, Side::A, 0);
     cx.env.stats.attempts += 1;
     cx.env.wiretap.begin(cx.now, key.id, Destination::Flow(flow), received);

@@ -72,7 +72,7 @@ impl Dialer<'_> {
         let contacts = own_targets(cx, &mut search.plan, &mut search.next_hop, hop, found);
         let call = self.account.key;
         let phones = PendingPhones { call, attempt: number, contacts, claims: Claims::default() };
-        self.ring_at_appearance(cx, phones);
+        self.ring_after_services(cx, phones);
     }
 
     /// Calls the contacts that the limits of their trunks admit.

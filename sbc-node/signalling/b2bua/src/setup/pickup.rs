@@ -30,6 +30,7 @@ use crate::message::refer_to::named;
 use crate::presence::uri_of;
 use crate::registrar::PickupCode;
 use crate::routing::TrunkConfig;
+use crate::service;
 use crate::sip::UriRef;
 use crate::user_id::UserId;
 use crate::view::CallViews;
@@ -153,9 +154,11 @@ fn search(
 
 /// The time for which a search goes on after a result.
 fn time_after(cx: &Cx<'_>, query: &PickupQuery, found: &FoundCall) -> Duration {
+    let is_taken =
+        |slot: &UserId| service::find(cx, |it| it.is_full(slot.aor()).then_some(())).is_some();
     match wanted_slot(cx, query) {
         // The result is a call that the picker holds, and the parked one has yet to be found.
-        Some(slot) if found.user != *slot && cx.users.queues.is_full(slot.aor()) => SEARCH_TIME,
+        Some(slot) if found.user != *slot && is_taken(slot) => SEARCH_TIME,
         Some(_) | None => COMPARE_TIME,
     }
 }

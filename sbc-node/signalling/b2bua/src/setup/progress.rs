@@ -16,6 +16,7 @@ use crate::message::{body, charging_vector, early_media, ims, wire};
 use crate::offer_answer::early_offer::offers_early;
 use crate::offer_answer::passing::{Passing, Role};
 use crate::parts::Responder;
+use crate::service;
 use crate::sip::{Builder, HeaderName, Message};
 
 /// Tags of ended or further early dialogs that are kept for leg A, per call. Beyond that the oldest
@@ -209,7 +210,7 @@ impl Responder<'_> {
         let status = message.status().filter(|_| !is_of_member).unwrap_or(180);
         self.facts.rang(cx.unix_ms());
         if let Some(Referred { by, .. }) = self.setup.referred {
-            cx.users.queues.note_response(by.id, cx.now, message);
+            service::each_of_calls(cx, |service, cx| service.transfer_response(cx, by, message));
             return cx.env.transfers.push_back(Step::Progress { by, status });
         }
         if is_held {

@@ -346,9 +346,9 @@ pub(crate) fn locate(
 }
 
 /// The shard that owns a user's bindings.
-pub(crate) fn owner(cx: &mut Cx<'_>, aor: &str) -> u32 {
+pub(crate) fn owner(cx: &Cx<'_>, aor: &str) -> u32 {
     let shards = cx.env.node.shards();
-    cx.ids().hints().hash(aor.to_ascii_lowercase().as_bytes()).shard(shards)
+    cx.env.txn.ids_ref().hints().hash(aor.to_ascii_lowercase().as_bytes()).shard(shards)
 }
 
 /// A user's contacts that this shard has, best first.

@@ -20,9 +20,9 @@ pub fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRequest> 
         | Waiter::Admission(_)
         | Waiter::Contact { .. }
         | Waiter::Failure { .. }
-        | Waiter::Credit { .. }
-        | Waiter::Appearance(_)
-        | Waiter::Seizure(..)
+        | Waiter::HeldInvite(..)
+        | Waiter::HeldPhones(..)
+        | Waiter::HeldSubscription(..)
         | Waiter::Pickup(_)
         | Waiter::User(_)
         | Waiter::Forwarder(..)

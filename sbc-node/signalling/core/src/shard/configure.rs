@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::b2bua::{Cx, Env, Settings};
-use crate::contract::{Config, WatchReport};
-use crate::lines::LineReport;
+use crate::b2bua::{Cx, Env, Settings, service};
+use crate::contract::Config;
 use crate::script;
 
 /// Starts a changed script. The previous script stays in use if the new one fails to start.
@@ -30,8 +29,6 @@ pub(super) fn configure(cx: &mut Cx<'_>, config: Arc<Config>) {
     cx.env.txn.set_config(config.transactions);
     cx.env.txn.share_servers(config.routing.servers().clone());
     super::users::configure(cx, &config);
-    if config.has_shared_lines() && !cx.env.config.has_shared_lines() {
-        cx.env.report_watched(WatchReport::Line(LineReport::Configured));
-    }
+    service::configure(cx, &config);
     cx.env.config = Settings::new(config);
 }

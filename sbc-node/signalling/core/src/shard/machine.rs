@@ -18,7 +18,7 @@ use super::stun_pings::StunPings;
 use super::{Prober, Registrant, outside_ladder, proxied, waiting_room};
 use crate::b2bua::{
     CallTable, CallViews, ClientResult, Cx, Env, InboundRequest, NodeState, Purpose, Recordings,
-    Referral, Settings, SubKey, Users, served,
+    Referral, Settings, SubKey, Users, served, service,
 };
 use crate::consult::Reply;
 use crate::contract::{
@@ -85,10 +85,12 @@ impl Core {
             script: None,
             wiretap: Default::default(),
             watches: Default::default(),
+            services: None,
             stats: Stats::default(),
             bugs: Default::default(),
             initiations: cfg!(test).then(Vec::new),
         };
+        service::install(&mut env, crate::services::all());
         let mut proxy = None;
         proxied::configure(&mut proxy, &mut env, now);
         Core {
@@ -414,7 +416,7 @@ impl Core {
 
     /// Whether nothing is left: no call, no transaction, no timer, no output.
     pub fn is_idle(&self) -> bool {
-        self.calls.len() == 0
+        self.calls.is_empty()
             && self.calls.relays.len() == 0
             && self.calls.relays.subscriptions.len() == 0
             && self.env.txn.is_idle()
@@ -425,6 +427,7 @@ impl Core {
             && self.env.waiters.is_idle()
             && self.env.out.is_empty()
             && self.users.is_idle()
+            && service::are_idle(&self.env)
             && self.stun.is_empty()
             && self.proxy.as_deref().is_none_or(Proxy::is_idle)
     }
@@ -482,7 +485,7 @@ impl Core {
         super::users::flush(&mut cx, &mut self.stun);
         served::flush(&mut cx);
         cx.env.follow_ended_dialogs(now);
-        let empty = self.calls.len() == 0;
+        let empty = self.calls.is_empty();
         if cx.env.node.is_draining && empty && !self.drained {
             cx.event(Event::Drained);
         }

@@ -12,7 +12,7 @@ use super::stun_pings::StunPings;
 use crate::b2bua::users::look_up;
 use crate::b2bua::{
     AnsweredRegister, ClientResult, Cx, Incoming, Purpose, ReplyPath, begin_own_request, refused,
-    served, users_trunk,
+    served, service, users_trunk,
 };
 use crate::contract::{
     Config, Destination, Event, Input, Locate, Output, Record, ResolveId, WallClock,
@@ -160,12 +160,14 @@ pub(super) fn made(
     let data = out.finish();
     if answer.status >= 400 {
         refused::registration(cx, flow, message, answer, &data);
-    } else if (served::awaits_phones(cx) || served::agents::are_configured(cx))
-        && let Some(aliases) = cx.users.registrar.as_ref().map(|r| &r.policy().domain_aliases)
-        && let Some(aor) = message.to().ok().and_then(|to| aliases.aor_of(&to.uri().ok()?))
-    {
-        served::phone_registered(cx, &aor);
-        served::agents::phone_registered(cx, &aor);
+    } else {
+        if served::awaits_phones(cx)
+            && let Some(aliases) = cx.users.registrar.as_ref().map(|r| &r.policy().domain_aliases)
+            && let Some(aor) = message.to().ok().and_then(|to| aliases.aor_of(&to.uri().ok()?))
+        {
+            served::phone_registered(cx, &aor);
+        }
+        service::phone_registered(cx, message);
     }
     if let Some(arrival) = &answer.arrival {
         served::phone_arrived(cx, arrival);
@@ -244,7 +246,7 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
     }
     served::contacts::adopted(cx, state);
     served::note_registration(cx, &state.aor);
-    served::agents::bindings_changed(cx, &state.aor);
+    service::bindings_changed(cx, &state.aor);
     if served::awaits_phones(cx) {
         served::phone_has_moved(cx, &state.aor);
     }
@@ -321,7 +323,7 @@ pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
             Due::Changed(changed) => {
                 served::contacts::changed(cx, &changed);
                 served::note_registration(cx, &changed.aor);
-                served::agents::bindings_changed(cx, &changed.aor);
+                service::bindings_changed(cx, &changed.aor);
                 cx.env.out.push_back(Output::Event(Event::Registration(changed)));
             }
         }

@@ -1,0 +1,99 @@
+//! The results of hooks: commands for calls and for the shard, and decisions about requests.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::call::CallKey;
+use crate::consult::Question;
+use crate::contract::{CdrBot, EndedBy};
+use crate::media::{Play, Side};
+use crate::presence::PresenceReply;
+use crate::queues::{Address, QueueOutcome, QueueVisit};
+
+/// A change to one call. The commands of a list run in order, and a transfer that cannot begin ends the list.
+#[derive(Debug)]
+pub enum Command {
+    /// Plays a sound to a side, in place of any earlier one.
+    Play(Side, Play),
+    /// Makes the relay report the DTMF digits of a side to [`digit`](super::CallService::digit).
+    Listen(Side),
+    /// Ends the call. `reason` is the value of the Reason header in the BYE or CANCEL.
+    HangUp { by: EndedBy, reason: Option<&'static str> },
+    /// Transfers a caller that waits. The queue or park slot on side B is the transferor, and pays.
+    /// Without `target`, the party is called as if it were dialled, so its forwarding applies.
+    TransferWaiting { to: Address, target: Option<RingTarget> },
+    /// Continues a [`Dial`]: calls the second party in the name of `owner`, and connects it to the first one.
+    DialSecond { owner: Address, to: Address, target: RingTarget },
+    /// Sets the agent and the outcome in the queue entry of the call's CDR.
+    SetOutcome { agent: Option<Address>, outcome: QueueOutcome },
+    /// Runs [`after_event`](super::CallService::after_event) at this time, unless another event comes first.
+    /// Any event cancels the request, so repeat it after each one.
+    WakeAt(Instant),
+}
+
+/// The terms of a call to a party whose forwarding does not apply.
+#[derive(Debug)]
+pub struct RingTarget {
+    pub ring: Duration,
+    /// The queue entry in the CDR of the new call.
+    pub entry: Box<QueueVisit>,
+}
+
+/// The result of a component's command.
+#[derive(Debug)]
+pub enum ShardCommand {
+    /// Carries out these commands as one event of a call.
+    Call(CallKey, Vec<Command>),
+    /// Cancels the call that a queue or a slot is making for the waiting caller of this call.
+    WithdrawTransfer(CallKey),
+    Dial(Box<Dial>),
+    /// Ends a call that [`ShardCommand::Dial`] has begun. A phone that still rings lists no missed call.
+    WithdrawDial(CallKey),
+    /// Keeps a bot's report for the CDR. This is no event of the call, so it causes no write of its record.
+    SetBotRecord(CallKey, Box<CdrBot>),
+    /// Updates the BLF state of these addresses; see [`is_key_lit`](super::CallService::is_key_lit).
+    RefreshKeys(Vec<String>),
+}
+
+/// A call that the SBC begins: it calls the first party, and after its answer the second one.
+#[derive(Debug)]
+pub struct Dial {
+    /// The user or queue whose routes and limits apply, and which pays.
+    pub owner: Address,
+    pub first: Address,
+    pub second: Address,
+    /// The value of From in the INVITE to the first party.
+    pub from: String,
+    pub target: RingTarget,
+}
+
+/// The status and the reason phrase with which a service rejects a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Rejection(pub u16, pub &'static str);
+
+/// A call that a party makes on behalf of another call, to which it may transfer that call later.
+#[derive(Debug)]
+pub struct Consultation {
+    /// The other call, and the side of the party in it.
+    pub call: CallKey,
+    pub side: Side,
+    /// The target sees the other party of that call as its caller.
+    pub presents_caller: bool,
+}
+
+/// The DTMF digit that a callee must press before it is connected.
+#[derive(Debug)]
+pub struct Confirmation {
+    pub key: char,
+    /// Repeated until the digit comes.
+    pub sound: Arc<str>,
+    pub timeout: Duration,
+}
+
+/// The decision of a service about a SUBSCRIBE for a user of this shard.
+#[derive(Debug)]
+pub enum SubscriptionStep {
+    /// The request waits for the reply to this query.
+    Wait(Question),
+    Reject(PresenceReply),
+}

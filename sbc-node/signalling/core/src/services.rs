@@ -1,0 +1,13 @@
+//! The services of a call. `sbc_b2bua::service` describes their interface.
+
+use sbc_b2bua::service::CallService;
+
+/// The services of a new shard. After each event of a call they run, and report, in this order.
+pub(crate) fn all() -> Vec<Box<dyn CallService>> {
+    vec![
+        Box::<sbc_lines_call::SharedLines>::default(),
+        Box::<sbc_queues_call::Queues>::default(),
+        Box::<sbc_prepaid_call::Prepaid>::default(),
+        Box::new(sbc_bots_call::Bots),
+    ]
+}
