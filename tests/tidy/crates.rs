@@ -11,6 +11,7 @@ use super::{files, read, report};
 const ABOVE_THE_B2BUA: &[&str] = &[
     "sbc-bots-call",
     "sbc-core",
+    "sbc-duration-warning-call",
     "sbc-lines-call",
     "sbc-node",
     "sbc-prepaid-call",
@@ -29,6 +30,7 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-cdr-words",
     "sbc-contract",
     "sbc-core",
+    "sbc-duration-warning-call",
     "sbc-line-types",
     "sbc-lines-call",
     "sbc-prepaid-call",

@@ -9,5 +9,6 @@ pub(crate) fn all() -> Vec<Box<dyn CallService>> {
         Box::<sbc_queues_call::Queues>::default(),
         Box::<sbc_prepaid_call::Prepaid>::default(),
         Box::new(sbc_bots_call::Bots),
+        Box::<sbc_duration_warning_call::DurationWarning>::default(),
     ]
 }

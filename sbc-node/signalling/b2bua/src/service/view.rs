@@ -83,6 +83,11 @@ impl<'a> ServedCall<'a> {
         self.0.media.services(side)?.play.as_ref()
     }
 
+    /// Whether the parties send their media to each other, so that the relay cannot play a sound to them.
+    pub fn has_direct_media(self) -> bool {
+        self.0.media.is_direct()
+    }
+
     /// Whether an offer inside the dialog is open, so that the SDPs of the legs are not in force.
     pub fn has_open_offer(self) -> bool {
         self.0.has_open_offer()

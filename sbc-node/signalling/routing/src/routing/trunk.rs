@@ -199,6 +199,8 @@ pub struct TrunkConfig {
     pub record: Option<RecordPolicy>,
     /// Maximum duration of a call; then both sides get a BYE.
     pub max_duration: Option<Duration>,
+    /// The time before the maximum duration at which both sides hear [`TrunkConfig::WARNING_TONE`].
+    pub max_duration_warning: Option<Duration>,
     /// Maximum time that an INVITE to the trunk may ring. Then it is cancelled, and the call fails
     /// over or ends.
     pub ring_timeout: Option<Duration>,
@@ -279,6 +281,7 @@ impl TrunkConfig {
             session_timer: SessionTimerPolicy::default(),
             record: None,
             max_duration: None,
+            max_duration_warning: None,
             ring_timeout: None,
         }
     }
@@ -308,6 +311,9 @@ impl TrunkConfig {
 
     /// The name of the trunk of [`WAITING_ROOM`]. No trunk of a file can have it.
     pub const WAITING_ROOM: &str = "(queues)";
+
+    /// The name of the built-in sound for `max_duration_warning`.
+    pub const WARNING_TONE: &'static str = "(warning)";
 
     /// The trunk of [`WAITING_ROOM`], on the internal interface.
     pub fn waiting_room(interface: InterfaceId) -> TrunkConfig {

@@ -31,6 +31,7 @@ mod dialects;
 mod direct_media;
 mod domain_aliases;
 mod dtmf_services;
+mod duration_warning;
 mod early;
 mod early_adopt;
 mod early_dialogs;
