@@ -161,7 +161,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
     assert!(
-        sbc_b2bua::standby_orders(&w.records.last().unwrap())[0].converts(),
+        sbc_b2bua::standby_orders(w.records.last().unwrap())[0].converts(),
         "not for the standby kernel"
     );
 
