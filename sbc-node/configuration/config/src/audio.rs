@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use media_anchor::config::{Sound, Sounds};
 use sbc_contract::media::{AmrBand, AudioCodec, Mos};
-use sbc_contract::routing::{Announcements, AudioPolicy, DtmfMode};
+use sbc_contract::routing::{Announcements, AudioPolicy, DtmfMode, TrunkConfig};
 use sbc_contract::sdp::Codec;
 use serde::Deserialize;
 use toml::Spanned;
@@ -19,6 +19,9 @@ use super::raw;
 const SOUNDS_BYTES_MAX: usize = 256 << 20;
 const FILE_BYTES_MAX: u64 = 512 << 20;
 const OPUS_FEC_BIT_RATE_MIN: u32 = 24_000;
+
+/// The tone of `max-duration-warning`, in hertz and milliseconds.
+const WARNING_TONE: &str = "1400/400";
 
 /// Words for the statuses that mean the same to a caller.
 const STATUS_WORDS: [(&str, &[u16]); 4] = [
@@ -66,6 +69,11 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
         if sounds.insert(name.get_ref().as_str().into(), sound).is_some() {
             cx.problem(name.span(), format!("there are two sounds \"{}\"", name.get_ref()));
         }
+    }
+    if file.trunk.iter().any(|trunk| trunk.get_ref().max_duration_warning.is_some())
+        && let Ok(tone) = Sound::from_tones(WARNING_TONE)
+    {
+        sounds.insert(TrunkConfig::WARNING_TONE.into(), tone);
     }
     sounds
 }

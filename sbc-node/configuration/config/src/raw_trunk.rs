@@ -331,6 +331,8 @@ pub(super) struct Trunk {
     pub(super) record_to: Vec<Spanned<String>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) max_duration: Option<Span>,
+    /// Both parties hear a short tone this long before `max-duration` ends their call. Default: none.
+    pub(super) max_duration_warning: Option<Span>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) ring_timeout: Option<Span>,
     /// Call quality alarms to suppress: any of `"calls-to"`, `"calls-from"`, `"asr"`, `"mos"`,

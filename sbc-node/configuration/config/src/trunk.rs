@@ -196,6 +196,7 @@ fn one(
         failover: failover(cx, &raw.failover),
         session_timer: session_timer(cx, &raw.session_timer),
         max_duration: raw.max_duration.map(|s| s.0),
+        max_duration_warning: raw.max_duration_warning.map(|s| s.0),
         ring_timeout: raw.ring_timeout.map(|s| s.0),
         ..TrunkConfig::new(raw.name.get_ref(), interface)
     }
