@@ -2,12 +2,15 @@
 
 use std::fmt;
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The time of day, and its [offset](offset_ms).
 type Reading = (u64, Option<i64>);
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 static SOURCE: OnceLock<Box<dyn Fn() -> Reading + Send + Sync>> = OnceLock::new();
 /// Offsets that differ by less are those of one clock.
@@ -72,34 +75,29 @@ fn machine_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Days from the beginning of 1970 to a date of the Gregorian calendar.
-pub fn days_until(year: u64, month: u64, day: u64) -> Option<u64> {
-    if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    // As in `Utc::date`: years start in March.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
-    Some(days - 719_468)
+/// A date of the Gregorian calendar, up to the year 9999. `None` if the calendar has no such day.
+pub(crate) fn calendar_date(year: u64, month: u64, day: u64) -> Option<Date> {
+    Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()
 }
 
-/// Unix milliseconds shown as `2026-01-31T23:59:59.123Z`.
+/// Days from the beginning of 1970 to a date. Every month may have 31 days: 30 February is a day
+/// in March.
+pub fn days_until(year: u64, month: u64, day: u64) -> Option<u64> {
+    if !(1..=31).contains(&day) {
+        return None;
+    }
+    let until_month = calendar_date(year, month, 1)?.duration_since(EPOCH.date());
+    Some(u64::try_from(until_month.as_hours() / 24).ok()? + day - 1)
+}
+
+/// Unix milliseconds shown as `2026-01-31T23:59:59.123Z`. A time after the year 9999 is shown as
+/// the end of that year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Utc(pub u64);
 
 impl Utc {
-    /// Year, month and day (proleptic Gregorian calendar).
-    fn date(self) -> (u64, u64, u64) {
-        // Days since 0000-03-01; years start in March so that leap days come last.
-        let days = self.0 / 86_400_000 + 719_468;
-        let era = days / 146_097;
-        let of_era = days % 146_097;
-        let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-        let of_year = of_era - (365 * year + year / 4 - year / 100);
-        let month = (5 * of_year + 2) / 153;
-        let day = of_year - (153 * month + 2) / 5 + 1;
-        let (month, carry) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-        (era * 400 + year + carry, month, day)
+    fn civil(self) -> DateTime {
+        EPOCH.checked_add(Duration::from_millis(self.0)).unwrap_or(DateTime::MAX)
     }
 
     /// Reads what [`Utc::text`] has written.
@@ -111,18 +109,17 @@ impl Utc {
         Some(Utc(seconds * 1_000 + number(20, 23)?))
     }
 
-    fn clock(self) -> (u64, u64, u64, u64) {
-        let ms = self.0 % 86_400_000;
-        (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60, ms % 1_000)
-    }
-
     /// The time as ASCII text. It is written digit by digit: padding with `fmt` took two fifths of
     /// the time for a call's record.
     pub fn text(self) -> [u8; 24] {
-        let ((y, mo, d), (h, mi, s, ms)) = (self.date(), self.clock());
+        let time = self.civil();
+        let [mo, d, h, mi, s] =
+            [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(i16::from);
+        let fields =
+            [(4, time.year()), (2, mo), (2, d), (2, h), (2, mi), (2, s), (3, time.millisecond())];
         let mut text = *b"0000-00-00T00:00:00.000Z";
         let mut at = 0;
-        for (digits, mut number) in [(4, y), (2, mo), (2, d), (2, h), (2, mi), (2, s), (3, ms)] {
+        for (digits, mut number) in fields {
             for digit in text[at..at + digits].iter_mut().rev() {
                 *digit = b'0' + u8::try_from(number % 10).unwrap_or(0);
                 number /= 10;
@@ -132,36 +129,19 @@ impl Utc {
         text
     }
 
-    /// The English names of the day of the week and of the month.
-    fn names(self) -> (&'static str, &'static str) {
-        const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-        const MONTHS: [&str; 12] =
-            ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-        let nth = |names: &[&'static str], at: u64| {
-            usize::try_from(at).ok().and_then(|at| names.get(at).copied()).unwrap_or("")
-        };
-        // 1970 began on a Thursday.
-        (nth(&DAYS, self.0 / 86_400_000 % 7), nth(&MONTHS, self.date().1 - 1))
-    }
-
     /// `23:59:59.123 UTC Sat Jan 31 2026`, as Cisco's gateways write it.
     pub fn ntp(self) -> String {
-        let ((year, _, date), (h, m, s, ms)) = (self.date(), self.clock());
-        let (day, month) = self.names();
-        format!("{h:02}:{m:02}:{s:02}.{ms:03} UTC {day} {month} {date} {year}")
+        self.civil().strftime("%H:%M:%S.%3f UTC %a %b %-d %Y").to_string()
     }
 
     /// `Sat, 31 Jan 2026 23:59:59 +0000`.
     pub fn rfc2822(self) -> String {
-        let ((year, _, date), (h, m, s, _)) = (self.date(), self.clock());
-        let (day, month) = self.names();
-        format!("{day}, {date:02} {month} {year} {h:02}:{m:02}:{s:02} +0000")
+        self.civil().strftime("%a, %d %b %Y %H:%M:%S +0000").to_string()
     }
 
     /// `20260131T235959`, for file names.
     pub fn compact(self) -> String {
-        let ((y, mo, d), (h, mi, s, _)) = (self.date(), self.clock());
-        format!("{y:04}{mo:02}{d:02}T{h:02}{mi:02}{s:02}")
+        self.civil().strftime("%Y%m%dT%H%M%S").to_string()
     }
 }
 
@@ -210,5 +190,21 @@ mod tests {
             assert_eq!(Utc::parse(text), Some(Utc(ms)));
         }
         assert_eq!(Utc(1_709_251_199_999).compact(), "20240229T235959");
+        assert_eq!(Utc(1_709_251_200_000).ntp(), "00:00:00.000 UTC Fri Mar 1 2024");
+        assert_eq!(Utc(1_709_251_200_070).ntp(), "00:00:00.070 UTC Fri Mar 1 2024");
+        assert_eq!(Utc(1_709_251_200_070).rfc2822(), "Fri, 01 Mar 2024 00:00:00 +0000");
+    }
+
+    #[test]
+    fn the_calendar_reaches_from_1970_to_9999() {
+        let end = "9999-12-31T23:59:59.999Z";
+        assert_eq!(Utc::parse(end), Some(Utc(253_402_300_799_999)));
+        for ms in [253_402_300_799_999, 253_402_300_800_000, u64::MAX] {
+            assert_eq!(Utc(ms).to_string(), end);
+        }
+        assert_eq!(days_until(2023, 2, 30), days_until(2023, 3, 2));
+        for (year, month, day) in [(1969, 12, 31), (10_000, 1, 1), (2024, 13, 1), (2024, 1, 0)] {
+            assert_eq!(days_until(year, month, day), None);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::text::trim;
-use crate::time::days_until;
+use crate::time::{calendar_date, days_until};
 
 const DAY_S: u64 = 86_400;
 const MONTHS: [&str; 12] = [
@@ -86,13 +86,7 @@ fn day(date: &str, cell: &str) -> Result<u64, String> {
         },
         _ => return Err(wrong()),
     };
-    let length = match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    };
-    days_until(year, month, day).filter(|_| day <= length).ok_or_else(wrong)
+    calendar_date(year, month, day).and(days_until(year, month, day)).ok_or_else(wrong)
 }
 
 /// A year with all of its digits.
@@ -126,14 +120,15 @@ fn time(clock: &str) -> Option<(u64, u64)> {
         ("PM", 1..=11) => hour + 12,
         _ => hour,
     };
-    let begin = hour * 3_600 + minute * 60 + second.unwrap_or(0);
-    if begin > DAY_S || minute > 59 || second.is_some_and(|second| second > 59) {
+    if hour > 24 || minute > 59 || second.is_some_and(|second| second > 59) {
         return None;
     }
+    let begin = hour * 3_600 + minute * 60 + second.unwrap_or(0);
     let end = match (begin, second) {
         (0, _) => DAY_S,
         // 24:00 is the end of the day.
         (DAY_S, _) => DAY_S,
+        (DAY_S.., _) => return None,
         (_, None) => begin + 60,
         (_, Some(_)) => begin + 1,
     };
@@ -220,7 +215,9 @@ mod tests {
             "soon",
             "2026-13-01",
             "2026-01",
+            "2026-01-31 24:01",
             "2026-01-31 25:00",
+            "2026-01-31 9999999999999999:00",
             "2026-01-31 10:00 CET",
             "31012026",
             "1769904000000",

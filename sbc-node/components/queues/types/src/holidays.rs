@@ -75,16 +75,9 @@ impl FromStr for Day {
             [year, month, day] => (Some(number(year, 4)?), number(month, 2)?, number(day, 2)?),
             _ => return Err(BadHoliday::Form),
         };
-        let is_leap = year.is_none_or(|year| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
-        let days = match month {
-            2 => 28 + i32::from(is_leap),
-            4 | 6 | 9 | 11 => 30,
-            1..=12 => 31,
-            _ => 0,
-        };
-        if !(1..=days).contains(&day) {
-            return Err(BadHoliday::NoSuchDay);
-        }
+        // A day without a year is checked in a leap year, so that 02-29 exists.
+        let date = format!("{:04}-{month:02}-{day:02}", year.unwrap_or(2000));
+        date.parse::<jiff::civil::Date>().map_err(|_| BadHoliday::NoSuchDay)?;
         Ok(Day { year, month, day })
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The SBC has no calendar, so the dates of a recurrence are compared with the time of the import.
 
+use jiff::civil::Date;
+
 const DAY_S: i64 = 86_400;
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const ALL_DAYS: u8 = 0x7f;
@@ -154,13 +156,12 @@ fn moment(text: &str) -> Option<i64> {
     let [date, time] = [date, time].map(|digits| digits.parse::<u32>().ok().map(i64::from));
     let (date, time) = (date?, time?);
     let (year, month, day) = (date / 10_000, date / 100 % 100, date % 100);
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
+    if !(1..=31).contains(&day) {
         return None;
     }
-    // In a year that begins with March, the leap day is the last one.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let days =
-        year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469;
+    // A day beyond the end of its month counts into the next month.
+    let first = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+    let days = first.duration_since(Date::constant(1970, 1, 1)).as_secs() / DAY_S + day - 1;
     Some(days * DAY_S + time / 10_000 * 3_600 + time / 100 % 100 * 60 + time % 100)
 }
 

@@ -1,5 +1,9 @@
 //! Values about bodies and time: Content-Type, Content-Disposition, Date, Timestamp.
 
+use std::time::Duration;
+
+use jiff::civil::{self, DateTime};
+
 use super::{FromValue, ValueError};
 use crate::sip::scan::{Params, find_outside, is_token, trim};
 use crate::sip::write::{Out, WriteValue};
@@ -100,18 +104,14 @@ impl<'a> FromValue<'a> for Timestamp<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Date(pub u64);
 
-const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/// Days since 1970-01-01 of a date (proleptic Gregorian; years from 1970).
-fn days_from(year: u64, month: u64, day: u64) -> u64 {
-    // Years begin in March, so that the leap day is the last.
-    let y = if month <= 2 { year - 1 } else { year };
-    let era = y / 400;
-    let of_era = y % 400;
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
+/// Seconds from the beginning of 1970 to the beginning of a month; `None` for an earlier month.
+fn seconds_until(year: u64, month: usize) -> Option<u64> {
+    let first = civil::Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+    first.duration_since(EPOCH.date()).as_secs().try_into().ok()
 }
 
 impl<'a> FromValue<'a> for Date {
@@ -134,37 +134,20 @@ impl<'a> FromValue<'a> for Date {
         };
         let day = n(day, 31)?;
         let year = n(year, 9999)?;
-        if day == 0 || year < 1970 || !zone.eq_ignore_ascii_case("GMT") {
+        if day == 0 || !zone.eq_ignore_ascii_case("GMT") {
             return Err(ValueError::Syntax);
         }
-        let days = days_from(year, month as u64 + 1, day);
-        Ok(Date(days * 86_400 + n(h, 23)? * 3600 + n(m, 59)? * 60 + n(s, 60)?))
+        // A day beyond the end of its month counts into the next month.
+        let day_s = seconds_until(year, month + 1).ok_or(ValueError::Syntax)? + (day - 1) * 86_400;
+        Ok(Date(day_s + n(h, 23)? * 3600 + n(m, 59)? * 60 + n(s, 60)?))
     }
 }
 
 impl WriteValue for Date {
     fn write_value(&self, out: &mut Out<'_>) {
-        let days = self.0 / 86_400;
-        let seconds = self.0 % 86_400;
-        let name = |names: &[&'static str], at: u64| {
-            usize::try_from(at).ok().and_then(|at| names.get(at).copied()).unwrap_or("")
-        };
-        let mut year = 1970 + days / 366;
-        while days_from(year + 1, 1, 1) <= days {
-            year += 1;
-        }
-        let mut month = 1;
-        while month < 12 && days_from(year, month + 1, 1) <= days {
-            month += 1;
-        }
-        let day = days - days_from(year, month, 1) + 1;
-        let weekday = name(&DAYS, days % 7);
-        let month = name(&MONTHS, month - 1);
-        let h = seconds / 3600;
-        let m = seconds / 60 % 60;
-        let s = seconds % 60;
-        format_args!("{weekday}, {day:02} {month} {year} {h:02}:{m:02}:{s:02} GMT")
-            .write_value(out);
+        // The header has four digits for the year, so a later time becomes the end of 9999.
+        let time = EPOCH.checked_add(Duration::from_secs(self.0)).unwrap_or(DateTime::MAX);
+        format_args!("{}", time.strftime("%a, %d %b %Y %H:%M:%S GMT")).write_value(out);
     }
 }
 
@@ -193,6 +176,7 @@ mod tests {
             ("Sat, 13 Nov 2010 23:29:00 GMT", 1_289_690_940),
             ("Thu, 29 Feb 2024 12:00:01 GMT", 1_709_208_001),
             ("Fri, 31 Dec 2100 23:59:59 GMT", 4_133_980_799),
+            ("Fri, 31 Dec 9999 23:59:59 GMT", 253_402_300_799),
         ] {
             assert_eq!(Date::from_value(text), Ok(Date(seconds)), "{text}");
             let mut b = Builder::response(200, "");
@@ -206,6 +190,7 @@ mod tests {
             "",
             "Fri, 01 Jan 2010 16:00:00 EST",
             "Sat, 0 Nov 2010 1:1:1 GMT",
+            "Wed, 31 Dec 1969 23:59:59 GMT",
             "x, 1 Foo 2010 1:1:1 GMT",
         ] {
             assert!(Date::from_value(text).is_err(), "{text}");
