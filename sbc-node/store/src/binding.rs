@@ -2,20 +2,19 @@
 
 pub(crate) mod writer;
 
+use std::mem::take;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::AorKey;
-use sbc_contract::net::{ConnId, Interface, InterfaceId};
+use sbc_contract::net::{Interface, InterfaceId};
 use sbc_contract::registrar::{BindingRecord, ImsRegistration, Upstream};
 use sbc_proto::record::v1 as wire;
 use sha2::{Digest as _, Sha256};
 
-use crate::replicated_call::{
-    RecordError, VERSION, address_in, address_out, transport_in, transport_out,
-};
+use crate::replicated_call::{RecordError, Stored, VERSION, fields};
 use crate::row_clock::RowClock;
 
 /// The names of this node's interfaces. Rows contain names, because the ids differ between nodes.
@@ -46,38 +45,52 @@ pub fn aor_key(aor: &str) -> AorKey {
     AorKey(key)
 }
 
+fields! {
+    BindingRecord <=> wire::Binding {
+        contact,
+        call_id,
+        cseq,
+        path,
+        instance,
+        reg_id,
+        q,
+        methods,
+        natted,
+        transport,
+        local: "local address",
+        remote: "remote address",
+        conn,
+        upstream,
+    }
+    write(_) { version: VERSION, ..Default::default() }
+    read(_) {
+        // `decode` sets these from its arguments.
+        interface: InterfaceId(0),
+        flow_only: false,
+        good_until_ms: 0,
+    }
+}
+
+fields! {
+    Upstream <=> wire::Registration { contact, call_id, cseq, until_ms, since_ms }
+    write(upstream) {
+        version: VERSION,
+        service_route: texts_out(upstream.ims.as_ref().map(|ims| &ims.service_route)),
+        public_identities: texts_out(upstream.ims.as_ref().map(|ims| &ims.identities)),
+        ..Default::default()
+    }
+    read(stored) {
+        ims: ims_in(take(&mut stored.service_route), take(&mut stored.public_identities)),
+    }
+}
+
 /// Encodes one contact.
 pub fn encode(aor: &str, b: &BindingRecord, names: &Names, clock: RowClock) -> Bytes {
-    let binding = wire::Binding {
-        version: VERSION,
-        aor: aor.to_owned(),
-        contact: b.contact.to_string(),
-        call_id: b.call_id.to_string(),
-        cseq: b.cseq,
-        path: b.path.to_string(),
-        instance: b.instance.to_string(),
-        reg_id: b.reg_id,
-        q: b.q.into(),
-        methods: b.methods,
-        natted: b.natted,
-        interface: names.name(b.interface),
-        transport: transport_out(b.transport).into(),
-        local: address_out(Some(b.local)),
-        remote: address_out(Some(b.remote)),
-        conn: b.conn.map(|conn| conn.0),
-        upstream: b.upstream.as_ref().map(|u| wire::Registration {
-            version: VERSION,
-            contact: u.contact.to_string(),
-            call_id: u.call_id.to_string(),
-            cseq: u.cseq,
-            until_ms: u.until_ms,
-            since_ms: u.since_ms,
-            clock_offset_ms: clock.offset_ms,
-            service_route: texts_out(u.ims.as_ref().map(|ims| &ims.service_route)),
-            public_identities: texts_out(u.ims.as_ref().map(|ims| &ims.identities)),
-            ..wire::Registration::default()
-        }),
-    };
+    let mut binding =
+        wire::Binding { aor: aor.to_owned(), interface: names.name(b.interface), ..b.to_wire() };
+    if let Some(upstream) = &mut binding.upstream {
+        upstream.clock_offset_ms = clock.offset_ms;
+    }
     binding.encode_to_vec().into()
 }
 
@@ -104,38 +117,17 @@ pub fn decode(
     names: &Names,
     clock: RowClock,
 ) -> Result<(String, BindingRecord), RecordError> {
-    let b = wire::Binding::decode(value).map_err(|e| RecordError::Malformed(e.to_string()))?;
+    let mut b = wire::Binding::decode(value).map_err(|e| RecordError::Malformed(e.to_string()))?;
     if b.version > VERSION || b.version == 0 {
         return Err(RecordError::Version(b.version));
     }
-    let address = |bytes: &[u8], what| address_in(bytes, what)?.ok_or(RecordError::Missing(what));
-    let record = BindingRecord {
-        contact: b.contact.into(),
-        call_id: b.call_id.into(),
-        cseq: b.cseq,
-        path: b.path.into(),
-        instance: b.instance.into(),
-        reg_id: b.reg_id,
-        q: u16::try_from(b.q).map_err(|_| RecordError::Bad("q"))?,
-        methods: b.methods,
-        natted: b.natted,
-        interface: names.id(&b.interface).ok_or(RecordError::Bad("interface"))?,
-        transport: transport_in(b.transport)?,
-        local: address(&b.local, "local address")?,
-        remote: address(&b.remote, "remote address")?,
-        conn: b.conn.map(ConnId),
-        flow_only,
-        good_until_ms,
-        upstream: b.upstream.map(|u| Upstream {
-            contact: u.contact.into(),
-            call_id: u.call_id.into(),
-            cseq: u.cseq,
-            until_ms: clock.read(u.until_ms, u.clock_offset_ms),
-            since_ms: clock.read(u.since_ms, u.clock_offset_ms),
-            ims: ims_in(u.service_route, u.public_identities),
-        }),
-    };
-    Ok((b.aor, record))
+    if let Some(upstream) = &mut b.upstream {
+        upstream.until_ms = clock.read(upstream.until_ms, upstream.clock_offset_ms);
+        upstream.since_ms = clock.read(upstream.since_ms, upstream.clock_offset_ms);
+    }
+    let interface = names.id(&b.interface).ok_or(RecordError::Bad("interface"))?;
+    let record = BindingRecord::take_from(&mut b, "contact")?;
+    Ok((b.aor, BindingRecord { interface, flow_only, good_until_ms, ..record }))
 }
 
 /// The address of record of a row, even if the rest cannot be used.
@@ -146,7 +138,7 @@ pub fn aor_of(value: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_contract::net::Transport;
+    use sbc_contract::net::{ConnId, Transport};
 
     fn names() -> Names {
         let names = Names::default();

@@ -37,9 +37,7 @@ use self::early::EarlyMessages;
 use crate::binding::Names;
 use crate::cdr_search::{CdrSearch, encode};
 use crate::moved_call::{self, CallOwner};
-use crate::replicated_call::{
-    self, RecordError, VERSION, address_in, address_out, transport_in, transport_out,
-};
+use crate::replicated_call::{self, RecordError, Stored, VERSION, address_in};
 use crate::shares::{kept_in, recall_in};
 use crate::takeover::TakeoverHandle;
 
@@ -95,20 +93,19 @@ impl LinkStats {
 fn flow_out(flow: &Flow, names: &Names) -> Option<wire::LinkFlow> {
     Some(wire::LinkFlow {
         interface: names.name(flow.interface),
-        transport: transport_out(flow.transport).into(),
-        local: address_out(Some(flow.local)),
-        remote: address_out(Some(flow.remote)),
+        transport: flow.transport.to_wire(),
+        local: flow.local.to_wire(),
+        remote: flow.remote.to_wire(),
         conn: flow.conn.map(|conn| conn.0),
     })
 }
 
-fn flow_in(flow: &wire::LinkFlow, names: &Names) -> Result<Flow, RecordError> {
-    let address = |bytes: &[u8], what| address_in(bytes, what)?.ok_or(RecordError::Missing(what));
+fn flow_in(mut flow: wire::LinkFlow, names: &Names) -> Result<Flow, RecordError> {
     Ok(Flow {
         interface: names.id(&flow.interface).ok_or(RecordError::Bad("interface"))?,
-        transport: transport_in(flow.transport)?,
-        local: address(&flow.local, "local address")?,
-        remote: address(&flow.remote, "remote address")?,
+        transport: Stored::take_from(&mut flow.transport, "transport")?,
+        local: Stored::take_from(&mut flow.local, "local address")?,
+        remote: Stored::take_from(&mut flow.remote, "remote address")?,
         conn: flow.conn.map(ConnId),
     })
 }
@@ -247,7 +244,7 @@ impl Link {
         match body {
             Body::Received(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
-                let mut flow = flow_in(&flow, &self.names)?;
+                let mut flow = flow_in(flow, &self.names)?;
                 // The sender's tables are out of date, or this node's: another node may have the call.
                 // A node that has just started may own the call without knowing it yet.
                 if !self.handle.lease_valid()
@@ -275,7 +272,7 @@ impl Link {
             }
             Body::Postponed(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
-                let flow = flow_in(&flow, &self.names)?;
+                let flow = flow_in(flow, &self.names)?;
                 if flow.conn.is_some() || flow.transport.is_reliable() {
                     return Err(RecordError::Bad("connection"));
                 }
@@ -284,7 +281,7 @@ impl Link {
             }
             Body::Transmit(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
-                let flow = flow_in(&flow, &self.names)?;
+                let flow = flow_in(flow, &self.names)?;
                 // This node cannot send on a flow of a third node.
                 if flow.conn.and_then(split).is_some() {
                     return Err(RecordError::Bad("connection"));

@@ -25,7 +25,7 @@ use sbc_proto::record::v1 as wire;
 use tokio::sync::Notify;
 
 use crate::beat::Beat;
-use crate::replicated_call::{VERSION, transport_in, transport_out};
+use crate::replicated_call::{Stored, VERSION};
 use crate::row_clock::RowClock;
 use crate::takeover::TakeoverHandle;
 
@@ -92,7 +92,7 @@ fn encode(held: &HeldRegistration, clock: RowClock) -> Vec<u8> {
         call_id: held.call_id.to_string(),
         cseq: held.cseq,
         until_ms: held.until_ms,
-        transport: held.server.map_or(0, |(transport, _)| transport_out(transport).into()),
+        transport: held.server.map_or(0, |(transport, _)| transport.to_wire()),
         registrar: held.server.map_or_else(String::new, |(_, addr)| addr.to_string()),
         service_route: held.routes.iter().map(ToString::to_string).collect(),
         since_ms: 0,
@@ -104,14 +104,16 @@ fn encode(held: &HeldRegistration, clock: RowClock) -> Vec<u8> {
 
 /// `None` for a row of a later release or an unreadable one: the registration then starts afresh.
 fn decode(value: &[u8], clock: RowClock) -> Option<HeldRegistration> {
-    let held = wire::Registration::decode(value).ok()?;
+    let mut held = wire::Registration::decode(value).ok()?;
     let known = (1..=VERSION).contains(&held.version) && !held.call_id.is_empty();
     known.then(|| HeldRegistration {
         contact: held.contact.into(),
         call_id: held.call_id.into(),
         cseq: held.cseq,
         until_ms: clock.read(held.until_ms, held.clock_offset_ms),
-        server: transport_in(held.transport).ok().zip(held.registrar.parse().ok()),
+        server: Stored::take_from(&mut held.transport, "transport")
+            .ok()
+            .zip(held.registrar.parse().ok()),
         routes: held.service_route.into_iter().map(Into::into).collect(),
     })
 }

@@ -2,42 +2,35 @@
 //!
 //! Prost types stay in this module. A record of a newer version or a damaged one is an error that
 //! names the faulty part; it never becomes an incomplete call.
+//!
+//! To replicate a new field, add it to `proto/proto/record.proto` and to the table of its struct.
+//! `fields.rs` explains the tables.
 
 mod billing;
-mod charging_vector;
+mod conversions;
 mod early;
-mod identity;
-mod leg_history;
+mod fields;
+mod leg;
 mod lost;
-mod queue;
 mod recording;
 mod sdp_history;
 mod sealed;
 mod services;
 mod side;
-mod transport;
-
-pub(crate) use transport::{transport_in, transport_out};
-mod source;
+mod stream;
 mod tally;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
 
 use bytes::Bytes;
-use media_crypto::{MasterKey, Suite};
 use prost::Message as _;
 use sbc_cluster::{Handle, SealError};
-use sbc_contract::call_id::CallId;
-use sbc_contract::dialog::Dialog;
-use sbc_contract::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
-use sbc_contract::user_id::UserId;
-use sbc_contract::{
-    Billing, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer,
-    ReplicatedStream, ReplicatedStreamSide,
-};
+use sbc_contract::{Billing, ReplicatedAnswer, ReplicatedCall};
 use sbc_proto::record::v1 as wire;
 
+pub(crate) use conversions::{address_in, address_out};
+pub(crate) use fields::{Stored, fields, variants};
+use fields::{take_or_default, unless_default};
 pub use lost::{LostAt, cdr_of_lost, clock_of};
 
 /// Version of the record of an answered call, and of the other messages encoded in this folder.
@@ -76,65 +69,7 @@ pub fn read(handle: &Handle, row: &[u8]) -> Result<ReplicatedCall, RecordError> 
 }
 
 fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec<u8>>) -> Bytes {
-    let mut call = wire::Call {
-        version: if call.early.is_some() { VERSION_EARLY } else { VERSION },
-        id: call.id.0,
-        shard_hash: call.shard_hash,
-        a: Some(leg_out(&call.a)),
-        b: Some(leg_out(&call.b)),
-        streams: call
-            .streams
-            .iter()
-            .map(|s| wire::Stream {
-                kind: kind_out(s.kind).into(),
-                a: Some(side_out(&s.a)),
-                b: Some(side_out(&s.b)),
-                plain: s.is_plain,
-            })
-            .collect(),
-        started_ms: call.started_ms,
-        answered_ms: call.answered_ms,
-        ends_by_ms: call.ends_by_ms,
-        dialled: call.dialled.clone(),
-        revision: call.revision,
-        answer: call.answer.as_ref().map(|answer| wire::Answer {
-            head: answer.head.clone(),
-            source: address_out(Some(answer.source)),
-            seq: answer.seq,
-        }),
-        early: call.early.as_deref().map(early::early_out),
-        source: address_out(call.billing.source.map(|(_, address)| address)),
-        source_transport: call.billing.source.map_or(0, |(by, _)| transport_out(by).into()),
-        route: call.billing.route.to_string(),
-        number: call.billing.number.to_string(),
-        user: call.billing.user.as_deref().unwrap_or_default().to_owned(),
-        called_user: call.billing.called_user.as_deref().unwrap_or_default().to_owned(),
-        user_trunk: call.billing.user_trunk.as_deref().map(str::to_owned),
-        picked_up: call.billing.is_picked_up.then_some(true),
-        withheld: call.billing.is_withheld.then_some(true),
-        left_tenant: call.billing.has_left_tenant.then_some(true),
-        queue: call.billing.queue.as_deref().map(queue::to_wire),
-        vector: call.billing.vector.as_deref().map(charging_vector::to_wire),
-        identity: call.billing.identity.as_deref().map(identity::to_wire),
-        transfer_of: call.billing.transfer_of.map_or(0, |call| call.0),
-        fields: call
-            .billing
-            .fields
-            .iter()
-            .map(|(name, value)| (name.to_string(), value.to_string()))
-            .collect(),
-        recording: call.recording.as_deref().map(recording::recording_out),
-        sealed: Bytes::new(),
-        services: services::services_out(&call.services),
-        takeovers_ms: call.billing.takeovers.clone(),
-        silent_since_ms: call.billing.silent_since_ms,
-        nas: address_out(call.billing.nas.map(|ip| (ip, 0).into())),
-        first_node: call.billing.first_node.as_deref().unwrap_or_default().to_owned(),
-        written_ms: call.written_ms.unwrap_or(0),
-        clock_offset_ms: call.clock_offset_ms,
-        side_a: side::to_wire(&call.sides[0]),
-        side_b: side::to_wire(&call.sides[1]),
-    };
+    let mut call: wire::Call = call.to_wire();
     if sealed::seal(&mut call, seal) {
         call.version = VERSION_SEALED;
     }
@@ -154,282 +89,64 @@ fn decode<T: Deref<Target = Vec<u8>>>(
         true => Ok(()),
         false => sealed::open(&mut call, open),
     };
-    let call = call_in(call)?;
+    // The table of `Billing` skips a bad address, but a call does not go on without it.
+    address_in(&call.nas, "address for RADIUS")?;
+    let call = ReplicatedCall::take_from(&mut call, "call")?;
     match opened {
         Ok(()) => Ok(call),
         Err(why) => Err(RecordError::Sealed { why, rest: Box::new(call) }),
     }
 }
 
-fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
-    let nas = address_in(&call.nas, "address for RADIUS")?.map(|nas| nas.ip());
-    let billing = Billing { nas, ..billing::take_from(&mut call) };
-    Ok(ReplicatedCall {
-        id: CallId(call.id),
-        shard_hash: call.shard_hash,
-        a: leg_in(call.a.ok_or(RecordError::Missing("leg A"))?)?,
-        b: leg_in(call.b.ok_or(RecordError::Missing("leg B"))?)?,
-        streams: call.streams.into_iter().map(stream_in).collect::<Result<_, _>>()?,
-        started_ms: call.started_ms,
-        answered_ms: call.answered_ms,
-        ends_by_ms: call.ends_by_ms,
-        dialled: call.dialled,
-        revision: call.revision,
-        answer: call.answer.map(answer_in).transpose()?,
-        early: call.early.map(early::early_in).transpose()?.map(Box::new),
-        recording: call.recording.map(recording::recording_in).transpose()?.map(Box::new),
-        billing,
-        services: services::services_in(call.services),
-        sides: [side::from_wire(call.side_a)?, side::from_wire(call.side_b)?],
-        written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
+fields! {
+    ReplicatedCall <=> wire::Call {
+        id,
+        shard_hash,
+        a: "leg A",
+        b: "leg B",
+        streams,
+        started_ms,
+        answered_ms,
+        ends_by_ms,
+        dialled,
+        revision,
+        answer,
+        early,
+        recording,
+        clock_offset_ms,
+    }
+    write(call) {
+        version: if call.early.is_some() { VERSION_EARLY } else { VERSION },
+        services: unless_default(&call.services),
+        side_a: unless_default(&call.sides[0]),
+        side_b: unless_default(&call.sides[1]),
+        written_ms: call.written_ms.unwrap_or(0),
+        ..call.billing.to_wire()
+    }
+    read(stored) {
+        services: take_or_default(&mut stored.services)?,
+        sides: [take_or_default(&mut stored.side_a)?, take_or_default(&mut stored.side_b)?],
+        written_ms: Some(stored.written_ms).filter(|ms| *ms != 0),
         served_ms: None,
-        clock_offset_ms: call.clock_offset_ms,
-    })
-}
-
-fn answer_in(answer: wire::Answer) -> Result<ReplicatedAnswer, RecordError> {
-    let source = address_in(&answer.source, "source of the INVITE")?;
-    let source = source.ok_or(RecordError::Missing("source of the INVITE"))?;
-    Ok(ReplicatedAnswer { head: answer.head, source, seq: answer.seq })
-}
-
-/// A dialog, as part of a leg.
-pub(crate) fn dialog_out(dialog: &Dialog) -> wire::Leg {
-    wire::Leg {
-        call_id: dialog.call_id.to_string(),
-        local_tag: dialog.local_tag.to_string(),
-        remote_tag: dialog.remote_tag.to_string(),
-        local: dialog.local.to_string(),
-        remote: dialog.remote.to_string(),
-        local_seq: dialog.local_seq,
-        remote_seq: dialog.remote_seq.unwrap_or(0),
-        target: dialog.target.to_string(),
-        routes: dialog.routes.iter().map(ToString::to_string).collect(),
-        secure: dialog.secure,
-        ..wire::Leg::default()
+        billing: Billing::take_from(stored, "billing")?,
     }
 }
 
-pub(crate) fn dialog_in(leg: &wire::Leg) -> Dialog {
-    Dialog {
-        call_id: leg.call_id.as_str().into(),
-        local_tag: leg.local_tag.as_str().into(),
-        remote_tag: leg.remote_tag.as_str().into(),
-        local: leg.local.as_str().into(),
-        remote: leg.remote.as_str().into(),
-        local_seq: leg.local_seq,
-        remote_seq: Some(leg.remote_seq),
-        target: leg.target.as_str().into(),
-        routes: leg.routes.iter().map(|route| route.as_str().into()).collect(),
-        secure: leg.secure,
-    }
-}
-
-pub(crate) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
-    wire::Leg {
-        trunk: leg.trunk.clone(),
-        user: leg.user.as_ref().map(UserId::to_string).unwrap_or_default(),
-        interface: leg.interface.clone(),
-        contact: leg.contact.clone(),
-        group: leg.group,
-        our_address: address_out(leg.our_address),
-        transport: transport_out(leg.transport).into(),
-        next_hop: address_out(leg.next_hop),
-        connection: leg.connection,
-        allow: leg.allow,
-        supported: leg.supported,
-        session_timer: leg
-            .session_timer
-            .map(|t| wire::SessionTimer { expires_s: t.expires_s, we_refresh: t.we_refresh }),
-        sdp_session: leg.sdp_session,
-        sdp_version: leg.sdp_version,
-        sdp_local: leg.sdp_local.clone(),
-        sdp_remote: leg.sdp_remote.clone(),
-        sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
-        moving_seq: leg.moving_seq,
-        history: leg.history.as_deref().map(leg_history::to_wire),
-        unproven: leg.is_unproven.then_some(true),
-        min_se: leg.min_se,
-        ..dialog_out(&leg.dialog)
-    }
-}
-
-pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
-    Ok(ReplicatedLeg {
-        dialog: dialog_in(&leg),
-        transport: transport_in(leg.transport)?,
-        next_hop: address_in(&leg.next_hop, "next hop")?,
-        connection: leg.connection,
-        trunk: leg.trunk,
-        user: Some(leg.user).filter(|user| !user.is_empty()).map(UserId::new),
-        interface: leg.interface,
-        contact: leg.contact,
-        group: leg.group,
-        our_address: address_in(&leg.our_address, "our address")?,
-        allow: leg.allow,
-        supported: leg.supported,
-        session_timer: leg
-            .session_timer
-            .map(|t| ReplicatedSessionTimer { expires_s: t.expires_s, we_refresh: t.we_refresh }),
-        sdp_session: leg.sdp_session,
-        sdp_version: leg.sdp_version,
-        sdp_local: leg.sdp_local,
-        sdp_remote: leg.sdp_remote,
-        sdp_history: leg.sdp_history.map(sdp_history::history_in),
-        moving_seq: leg.moving_seq,
-        history: leg.history.map(leg_history::from_wire).map(Box::new),
-        is_unproven: leg.unproven.unwrap_or(false),
-        min_se: leg.min_se,
-    })
-}
-
-fn kind_out(kind: StreamKind) -> wire::StreamKind {
-    match kind {
-        StreamKind::Audio => wire::StreamKind::Audio,
-        StreamKind::Video => wire::StreamKind::Video,
-        StreamKind::Image => wire::StreamKind::Image,
-        StreamKind::Application => wire::StreamKind::Application,
-    }
-}
-
-fn stream_in(stream: wire::Stream) -> Result<ReplicatedStream, RecordError> {
-    Ok(ReplicatedStream {
-        kind: match stream.kind() {
-            wire::StreamKind::Audio if stream.kind != 0 => {
-                return Err(RecordError::Bad("stream kind"));
-            }
-            wire::StreamKind::Audio => StreamKind::Audio,
-            wire::StreamKind::Video => StreamKind::Video,
-            wire::StreamKind::Image => StreamKind::Image,
-            wire::StreamKind::Application => StreamKind::Application,
-        },
-        is_plain: stream.plain,
-        a: side_in(stream.a.ok_or(RecordError::Missing("stream side A"))?)?,
-        b: side_in(stream.b.ok_or(RecordError::Missing("stream side B"))?)?,
-    })
-}
-
-fn side_out(side: &ReplicatedStreamSide) -> wire::StreamSide {
-    wire::StreamSide {
-        local: side.local.map(|l| wire::Local {
-            rtp: address_out(Some(l.rtp)),
-            rtcp: address_out(Some(l.rtcp)),
-        }),
-        interface: side.interface.clone(),
-        ipv6: side.ipv6,
-        remote: side.remote.as_ref().map(|r| wire::Remote {
-            rtp: address_out(r.rtp),
-            rtcp: address_out(r.rtcp),
-            rtcp_mux: r.rtcp_mux,
-            sends: r.sends,
-            receives: r.receives,
-            latch: match r.latch {
-                Latch::Off | Latch::Internal => wire::Latch::Off,
-                Latch::Auto => wire::Latch::Auto,
-                Latch::Force | Latch::ForceOwnHost => wire::Latch::Force,
-            }
-            .into(),
-            own_host: r.latch == Latch::ForceOwnHost,
-        }),
-        latched: address_out(side.latched),
-        source: side.source.map(source::checkpoint_out),
-        agreed: side.agreed.as_deref().map(keys_out),
-        tally: side.tally.as_deref().map(tally::to_wire),
-    }
-}
-
-fn side_in(side: wire::StreamSide) -> Result<ReplicatedStreamSide, RecordError> {
-    Ok(ReplicatedStreamSide {
-        local: side.local.map(local_in).transpose()?,
-        interface: side.interface,
-        ipv6: side.ipv6,
-        remote: side.remote.map(remote_in).transpose()?,
-        latched: address_in(&side.latched, "latched address")?,
-        source: side.source.map(source::checkpoint_in).transpose()?,
-        tally: side.tally.as_ref().map(tally::from_wire).map(Box::new),
-        agreed: side.agreed.as_ref().map(keys_in).transpose()?.map(Box::new),
-    })
-}
-
-fn keys_out(keys: &SrtpKeys) -> wire::SrtpKeys {
-    wire::SrtpKeys {
-        profile: keys.ours.suite().dtls_profile().into(),
-        ours: Bytes::copy_from_slice(keys.ours.expose()),
-        theirs: Bytes::copy_from_slice(keys.theirs.expose()),
-    }
-}
-
-fn keys_in(keys: &wire::SrtpKeys) -> Result<SrtpKeys, RecordError> {
-    let suite = u16::try_from(keys.profile).ok().and_then(Suite::from_dtls_profile);
-    let key = |bytes: &[u8]| {
-        suite.and_then(|suite| MasterKey::new(suite, bytes)).ok_or(RecordError::Bad("SRTP key"))
-    };
-    Ok(SrtpKeys {
-        ours: key(&keys.ours)?,
-        theirs: key(&keys.theirs)?,
-        mki_len: 0,
-        has_plain_rtcp: false,
-    })
-}
-
-fn local_in(local: wire::Local) -> Result<Local, RecordError> {
-    let rtp = address_in(&local.rtp, "media port")?.ok_or(RecordError::Missing("media port"))?;
-    let rtcp = address_in(&local.rtcp, "RTCP port")?.ok_or(RecordError::Missing("RTCP port"))?;
-    Ok(Local { rtp, rtcp })
-}
-
-fn remote_in(remote: wire::Remote) -> Result<Remote, RecordError> {
-    Ok(Remote {
-        latch: match remote.latch() {
-            wire::Latch::Off if remote.latch != 0 => return Err(RecordError::Bad("latch mode")),
-            wire::Latch::Off => Latch::Off,
-            wire::Latch::Auto => Latch::Auto,
-            wire::Latch::Force if remote.own_host => Latch::ForceOwnHost,
-            wire::Latch::Force => Latch::Force,
-        },
-        rtp: address_in(&remote.rtp, "media endpoint")?,
-        rtcp: address_in(&remote.rtcp, "RTCP endpoint")?,
-        rtcp_mux: remote.rtcp_mux,
-        sends: remote.sends,
-        receives: remote.receives,
-    })
-}
-
-/// Address (4 or 16 bytes), then port (2 bytes), in network order; empty for `None`.
-pub(crate) fn address_out(address: Option<SocketAddr>) -> Bytes {
-    let Some(address) = address else { return Bytes::new() };
-    let mut out = Vec::with_capacity(18);
-    match address.ip() {
-        IpAddr::V4(ip) => out.extend(ip.octets()),
-        IpAddr::V6(ip) => out.extend(ip.octets()),
-    }
-    out.extend(address.port().to_be_bytes());
-    out.into()
-}
-
-pub(crate) fn address_in(
-    bytes: &[u8],
-    what: &'static str,
-) -> Result<Option<SocketAddr>, RecordError> {
-    if bytes.is_empty() {
-        return Ok(None);
-    }
-    let Some((ip, port)) = bytes.split_last_chunk::<2>() else {
-        return Err(RecordError::Bad(what));
-    };
-    let ip = if let Ok(v4) = <[u8; 4]>::try_from(ip) {
-        IpAddr::V4(Ipv4Addr::from(v4))
-    } else if let Ok(v6) = <[u8; 16]>::try_from(ip) {
-        IpAddr::V6(Ipv6Addr::from(v6))
-    } else {
-        return Err(RecordError::Bad(what));
-    };
-    Ok(Some(SocketAddr::new(ip, u16::from_be_bytes(*port))))
-}
+fields! { ReplicatedAnswer <=> wire::Answer { head, source: "source of the INVITE", seq } }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::net::{IpAddr, SocketAddr};
+
+    use media_crypto::{MasterKey, Suite};
+    use sbc_contract::call_id::CallId;
+    use sbc_contract::dialog::Dialog;
+    use sbc_contract::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
     use sbc_contract::net::Transport;
+    use sbc_contract::user_id::UserId;
+    use sbc_contract::{
+        ReplicatedLeg, ReplicatedSessionTimer, ReplicatedStream, ReplicatedStreamSide,
+    };
 
     use super::*;
     use proptest::prelude::*;
@@ -518,7 +235,7 @@ pub(crate) mod tests {
                 sdp_remote,
                 sdp_history,
                 moving_seq,
-                history: moving_seq.map(|seq| leg_history::example(seq.into(), min_se.is_some())),
+                history: moving_seq.map(|seq| super::leg::example_history(seq.into(), min_se.is_some())),
                 is_unproven: min_se.is_some(),
                 min_se,
             }
@@ -602,7 +319,7 @@ pub(crate) mod tests {
                     Just(Latch::ForceOwnHost)],
             )),
             latched in proptest::option::of(address()),
-            source in proptest::option::of(source::any_checkpoint()),
+            source in proptest::option::of(stream::any_checkpoint()),
             tally in proptest::option::of(super::tally::tests::tally()),
             agreed in proptest::option::of(any::<[u8; 30]>()),
         ) -> ReplicatedStreamSide {
@@ -678,10 +395,10 @@ pub(crate) mod tests {
                     is_picked_up: revision & 1 != 0,
                     is_withheld: revision & 2 != 0,
                     has_left_tenant: revision & 4 != 0,
-                    queue: transfer_of.map(|_| queue::example()),
+                    queue: transfer_of.map(|_| billing::example_queue()),
                     sms: None,
-                    vector: transfer_of.and(charging_vector::example()),
-                    identity: transfer_of.map(|_| identity::example()),
+                    vector: transfer_of.and(billing::example_vector()),
+                    identity: transfer_of.map(|_| billing::example_identity()),
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),
                     nas,

@@ -12,7 +12,7 @@ use sbc_contract::registrar::PasswordId;
 use sbc_contract::sip::{Limits, parse};
 use sbc_proto::record::v1 as wire;
 
-use crate::replicated_call::{RecordError, VERSION, leg_in, leg_out};
+use crate::replicated_call::{RecordError, Stored, VERSION};
 use crate::row_clock::RowClock;
 use crate::stats::StoreStats;
 
@@ -80,8 +80,8 @@ fn encode(record: &ReplicatedSubscription, clock: RowClock) -> Bytes {
     let record = wire::Subscription {
         version: VERSION,
         shard_hash: record.shard_hash,
-        a: Some(leg_out(&record.a)),
-        b: Some(leg_out(&record.b)),
+        a: record.a.to_wire(),
+        b: record.b.to_wire(),
         password_id: record.password.map(PasswordId::to_stored),
         written_ms: record.written_ms,
         until_ms: record.until_ms,
@@ -92,14 +92,14 @@ fn encode(record: &ReplicatedSubscription, clock: RowClock) -> Bytes {
 
 fn decode(value: &[u8], clock: RowClock) -> Result<ReplicatedSubscription, RecordError> {
     let record = wire::Subscription::decode(value);
-    let record = record.map_err(|error| RecordError::Malformed(error.to_string()))?;
+    let mut record = record.map_err(|error| RecordError::Malformed(error.to_string()))?;
     if record.version != VERSION {
         return Err(RecordError::Version(record.version));
     }
     Ok(ReplicatedSubscription {
         shard_hash: record.shard_hash,
-        a: leg_in(record.a.ok_or(RecordError::Missing("subscriber"))?)?,
-        b: leg_in(record.b.ok_or(RecordError::Missing("notifier"))?)?,
+        a: Stored::take_from(&mut record.a, "subscriber")?,
+        b: Stored::take_from(&mut record.b, "notifier")?,
         password: PasswordId::from_stored(record.password_id),
         written_ms: clock.read(record.written_ms, record.clock_offset_ms),
         until_ms: clock.read(record.until_ms, record.clock_offset_ms),

@@ -4,20 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use sbc_contract::net::{ConnId, Flow};
+use sbc_contract::net::Flow;
 use sbc_contract::presence::{
     CallPhase, Document, Envelope, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage,
     Tuple, UserCall, Value, WatcherRoute,
 };
-use sbc_contract::registrar::PasswordId;
-use sbc_contract::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
 use crate::binding::{Names, aor_key};
 use crate::item_kinds::{MESSAGES, PUBLICATIONS, WATCHERS};
-use crate::replicated_call::{
-    RecordError, address_in, address_out, dialog_in, dialog_out, transport_in, transport_out,
-};
+use crate::replicated_call::{RecordError, Stored, fields, variants};
 use crate::row_clock::RowClock;
 
 /// Version of the rows that this release writes, and the highest that it reads.
@@ -55,12 +51,12 @@ pub fn encode(row: &Row, (node, boot): (u64, u64), names: &Names, clock: RowCloc
         }
         Value::Calls(calls) => {
             is_over = calls.is_empty();
-            out.calls = Some(wire::UserCalls { calls: calls.iter().map(call_out).collect() });
+            out.calls = Some(wire::UserCalls { calls: calls.to_wire() });
             WATCHERS.name(&format!("c/{:?}/{node}", aor_key(&row.aor)))
         }
         Value::Publication { id, held } => {
             is_over = held.is_none();
-            let document = held.as_deref().map(document_out);
+            let document = held.to_wire();
             out.publication = Some(wire::Publication { id: id.to_string(), document });
             PUBLICATIONS.name(&format!("d/{id}"))
         }
@@ -70,7 +66,7 @@ pub fn encode(row: &Row, (node, boot): (u64, u64), names: &Names, clock: RowCloc
         }
         Value::Message { id, held } => {
             is_over = held.is_none();
-            let message = held.as_deref().map_or_else(wire::KeptMessage::default, message_out);
+            let message = held.as_deref().map_or_else(wire::KeptMessage::default, Stored::to_wire);
             out.message = Some(wire::KeptMessage { id: *id, ..message });
             MESSAGES.name(&format!("m/{:?}/{id:016x}", aor_key(&row.aor)))
         }
@@ -117,15 +113,19 @@ pub fn decode(value: &[u8], names: &Names, clock: RowClock) -> Result<Decoded, R
     let value = if let Some(watcher) = row.watcher {
         let held = watcher.state.map(|state| watcher_in(state, row.until_ms, names)).transpose()?;
         Value::Watcher { tag: watcher.tag.into(), held: held.map(Box::new) }
-    } else if let Some(calls) = row.calls {
-        Value::Calls(calls.calls.into_iter().map(call_in).collect::<Result<_, _>>()?)
-    } else if let Some(publication) = row.publication {
-        let held = publication.document.map(|d| Box::new(document_in(d, row.until_ms)));
+    } else if let Some(mut calls) = row.calls {
+        Value::Calls(Stored::take_from(&mut calls.calls, "calls")?)
+    } else if let Some(mut publication) = row.publication {
+        let held: Option<HeldDocument> = Stored::take_from(&mut publication.document, "document")?;
+        let held = held.map(|held| Box::new(HeldDocument { until_ms: row.until_ms, ..held }));
         Value::Publication { id: publication.id.into(), held }
     } else if let Some(wire::MailWaiting { new, old }) = row.waiting {
         Value::Mwi(Mwi { new, old })
-    } else if let Some(message) = row.message {
-        Value::Message { id: message.id, held: message_in(message, row.until_ms) }
+    } else if let Some(mut message) = row.message {
+        let held =
+            StoredMessage { until_ms: row.until_ms, ..Stored::take_from(&mut message, "message")? };
+        // The row that marks the end of a message has only its id.
+        Value::Message { id: message.id, held: (message.sent_ms > 0).then(|| Box::new(held)) }
     } else {
         return Err(RecordError::Missing("value"));
     };
@@ -133,188 +133,116 @@ pub fn decode(value: &[u8], names: &Names, clock: RowClock) -> Result<Decoded, R
     Ok(Decoded { row: row_out, node: row.node, boot: row.boot })
 }
 
+/// A watcher has no table of fields, because its interface is stored by a name from `names`.
 fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
-    let Flow { interface, transport, .. } = held.way.flow;
+    let Flow { interface, transport, local, remote, conn } = held.way.flow;
     let dialog = wire::Leg {
         interface: names.name(interface),
-        user: held.subscriber.as_ref().map(UserId::to_string).unwrap_or_default(),
-        transport: transport_out(transport).into(),
-        ..dialog_out(&held.dialog)
+        user: held.subscriber.to_wire(),
+        transport: transport.to_wire(),
+        ..held.dialog.to_wire()
     };
     wire::WatcherState {
-        package: match held.package {
-            Package::Dialog => wire::Package::Dialog,
-            Package::Presence => wire::Package::Presence,
-            Package::Summary => wire::Package::Summary,
-            Package::FeatureKeys => wire::Package::FeatureKeys,
-            Package::Reg => wire::Package::Reg,
-            Package::WatcherInfo => wire::Package::WatcherInfo,
-            Package::CallInfo => wire::Package::CallInfo,
-            Package::LineSeize => wire::Package::LineSeize,
-        }
-        .into(),
-        event: held.event.to_string(),
+        package: held.package.to_wire(),
+        event: held.event.to_wire(),
         dialog: Some(dialog),
-        local: address_out(Some(held.way.flow.local)),
-        remote: address_out(Some(held.way.flow.remote)),
-        conn: held.way.flow.conn.map(|conn| conn.0),
+        local: local.to_wire(),
+        remote: remote.to_wire(),
+        conn: conn.to_wire(),
         natted: held.way.natted,
         version: held.version,
         lifetime_s: held.lifetime_s,
-        password_id: held.password.map(PasswordId::to_stored),
+        password_id: held.password.to_wire(),
         seized_index: held.seized_index.into(),
     }
 }
 
 fn watcher_in(
-    state: wire::WatcherState,
+    mut state: wire::WatcherState,
     until_ms: u64,
     names: &Names,
 ) -> Result<HeldWatcher, RecordError> {
-    let address = |bytes: &[u8], what| address_in(bytes, what)?.ok_or(RecordError::Missing(what));
-    let d = state.dialog.ok_or(RecordError::Missing("dialog"))?;
-    let package = match wire::Package::try_from(state.package) {
-        Ok(wire::Package::Dialog) => Package::Dialog,
-        Ok(wire::Package::Presence) => Package::Presence,
-        Ok(wire::Package::Summary) => Package::Summary,
-        Ok(wire::Package::FeatureKeys) => Package::FeatureKeys,
-        Ok(wire::Package::Reg) => Package::Reg,
-        Ok(wire::Package::WatcherInfo) => Package::WatcherInfo,
-        Ok(wire::Package::CallInfo) => Package::CallInfo,
-        Ok(wire::Package::LineSeize) => Package::LineSeize,
-        Err(_) => return Err(RecordError::Bad("package")),
-    };
+    let mut leg = state.dialog.ok_or(RecordError::Missing("dialog"))?;
+    let package = Stored::take_from(&mut state.package, "package")?;
     let flow = Flow {
-        interface: names.id(&d.interface).ok_or(RecordError::Bad("interface"))?,
-        transport: transport_in(d.transport)?,
-        local: address(&state.local, "local address")?,
-        remote: address(&state.remote, "remote address")?,
-        conn: state.conn.map(ConnId),
+        interface: names.id(&leg.interface).ok_or(RecordError::Bad("interface"))?,
+        transport: Stored::take_from(&mut leg.transport, "transport")?,
+        local: Stored::take_from(&mut state.local, "local address")?,
+        remote: Stored::take_from(&mut state.remote, "remote address")?,
+        conn: Stored::take_from(&mut state.conn, "connection")?,
     };
     Ok(HeldWatcher {
         package,
         event: state.event.into(),
-        dialog: dialog_in(&d),
-        subscriber: Some(d.user).filter(|user| !user.is_empty()).map(UserId::new),
-        password: PasswordId::from_stored(state.password_id),
+        dialog: Stored::take_from(&mut leg, "dialog")?,
+        subscriber: Stored::take_from(&mut leg.user, "subscriber")?,
+        password: Stored::take_from(&mut state.password_id, "password")?,
         way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         lifetime_s: state.lifetime_s,
-        seized_index: state.seized_index.try_into().map_err(|_| RecordError::Bad("index"))?,
+        seized_index: Stored::take_from(&mut state.seized_index, "index")?,
         until_ms,
     })
 }
 
-fn call_out(call: &UserCall) -> wire::UserCall {
-    wire::UserCall {
-        id: call.id.to_string(),
-        phase: match call.phase {
-            CallPhase::Trying => wire::CallPhase::Trying,
-            CallPhase::Early => wire::CallPhase::Early,
-            CallPhase::Confirmed => wire::CallPhase::Confirmed,
-        }
-        .into(),
-        initiator: call.initiator,
-        call_id: call.call_id.to_string(),
-        local_tag: call.local_tag.to_string(),
-        remote_tag: call.remote_tag.to_string(),
-        party_name: call.party_name.to_string(),
-        party: call.party.to_string(),
+variants!(Package <=> wire::Package {
+    Dialog, Presence, Summary, FeatureKeys, Reg, WatcherInfo, CallInfo, LineSeize,
+});
+
+fields! {
+    UserCall <=> wire::UserCall {
+        id,
+        phase,
+        initiator,
+        call_id,
+        local_tag,
+        remote_tag,
+        party_name,
+        party,
     }
 }
 
-fn call_in(call: wire::UserCall) -> Result<UserCall, RecordError> {
-    Ok(UserCall {
-        id: call.id.into(),
-        phase: match wire::CallPhase::try_from(call.phase) {
-            Ok(wire::CallPhase::Trying) => CallPhase::Trying,
-            Ok(wire::CallPhase::Early) => CallPhase::Early,
-            Ok(wire::CallPhase::Confirmed) => CallPhase::Confirmed,
-            Err(_) => return Err(RecordError::Bad("phase")),
-        },
-        initiator: call.initiator,
-        call_id: call.call_id.into(),
-        local_tag: call.local_tag.into(),
-        remote_tag: call.remote_tag.into(),
-        party_name: call.party_name.into(),
-        party: call.party.into(),
-    })
-}
+variants!(CallPhase <=> wire::CallPhase { Trying, Early, Confirmed });
 
-fn document_out(held: &HeldDocument) -> wire::PresenceDocument {
-    let tuple = |tuple: &Tuple| wire::PresenceTuple {
-        id: tuple.id.to_string(),
-        open: tuple.open,
-        contact: tuple.contact.to_string(),
-        note: tuple.note.to_string(),
-    };
-    wire::PresenceDocument {
-        revision: held.revision,
-        published_ms: held.published_ms,
-        tuples: held.document.tuples.iter().map(tuple).collect(),
-        activities: held.document.activities.iter().map(|a| a.to_string()).collect(),
-        note: held.document.note.to_string(),
-        password_id: held.password.map(PasswordId::to_stored),
+fields! {
+    HeldDocument <=> wire::PresenceDocument { revision, published_ms, password as password_id }
+    write(held) { ..held.document.to_wire() }
+    read(stored) {
+        document: Document::take_from(stored, "document")?,
+        // `decode` sets it from the row.
+        until_ms: 0,
     }
 }
 
-fn document_in(document: wire::PresenceDocument, until_ms: u64) -> HeldDocument {
-    let tuple = |tuple: wire::PresenceTuple| Tuple {
-        id: tuple.id.into(),
-        open: tuple.open,
-        contact: tuple.contact.into(),
-        note: tuple.note.into(),
-    };
-    HeldDocument {
-        revision: document.revision,
-        document: Document {
-            tuples: document.tuples.into_iter().map(tuple).collect(),
-            activities: document.activities.into_iter().map(Into::into).collect(),
-            note: document.note.into(),
-        },
-        password: PasswordId::from_stored(document.password_id),
-        published_ms: document.published_ms,
-        until_ms,
+fields! {
+    Document <=> wire::PresenceDocument { tuples, activities, note }
+    write(_) { ..Default::default() }
+}
+
+fields! { Tuple <=> wire::PresenceTuple { id, open, contact, note } }
+
+fields! {
+    StoredMessage <=> wire::KeptMessage { awaited, is_seen as seen, content_type, body, sent_ms }
+    write(message) { ..message.envelope.to_wire() }
+    read(stored) {
+        envelope: Envelope::take_from(stored, "envelope")?,
+        // `decode` sets it from the row.
+        until_ms: 0,
     }
 }
 
-fn message_out(kept: &StoredMessage) -> wire::KeptMessage {
-    wire::KeptMessage {
-        id: 0,
-        from: kept.envelope.from.to_string(),
-        called: kept.envelope.called.to_string(),
-        headers: kept.envelope.headers.to_string(),
-        awaited: kept.awaited.clone(),
-        seen: kept.is_seen,
-        content_type: kept.content_type.to_string(),
-        body: kept.body.clone(),
-        sent_ms: kept.sent_ms,
-    }
-}
-
-fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<StoredMessage>> {
-    let sent_ms = message.sent_ms;
-    let kept = StoredMessage {
-        envelope: Envelope {
-            from: message.from.into(),
-            called: message.called.into(),
-            headers: message.headers.into(),
-        },
-        awaited: message.awaited,
-        is_seen: message.seen,
-        content_type: message.content_type.into(),
-        body: message.body,
-        sent_ms,
-        until_ms,
-    };
-    (sent_ms > 0).then(|| Box::new(kept))
+fields! {
+    Envelope <=> wire::KeptMessage { from, called, headers }
+    write(_) { ..Default::default() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use sbc_contract::dialog::Dialog;
-    use sbc_contract::net::{InterfaceId, Transport};
+    use sbc_contract::net::{ConnId, InterfaceId, Transport};
+    use sbc_contract::registrar::PasswordId;
+    use sbc_contract::user_id::UserId;
 
     fn names() -> Names {
         let interface = |id, name| sbc_contract::fixtures::interface(id, name, Vec::new());

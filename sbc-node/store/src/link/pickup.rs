@@ -67,7 +67,7 @@ pub(super) fn decode(
             caller: found.caller.map(caller_in).transpose()?,
         }),
         Step::Claim(claim) => {
-            let mut flow = flow_in(&claim.flow.ok_or(RecordError::Missing("a flow"))?, names)?;
+            let mut flow = flow_in(claim.flow.ok_or(RecordError::Missing("a flow"))?, names)?;
             flow.conn = Some(remote(from, flow.conn));
             PickupStep::Claim(Box::new(PickupClaim {
                 call: CallId(claim.call),

@@ -2,38 +2,134 @@
 
 use std::mem::take;
 
-use sbc_contract::Billing;
 use sbc_contract::call_id::CallId;
+use sbc_contract::charging_vector::ChargingVector;
+use sbc_contract::net::Transport;
+use sbc_contract::passport::Signature;
+use sbc_contract::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+use sbc_contract::{Billing, CdrIdentity};
 use sbc_proto::record::v1 as wire;
 
-use super::{address_in, charging_vector, identity, queue, transport_in};
+use super::{RecordError, Stored, address_in, address_out, fields};
 
-/// The billing data without the address for RADIUS, which may be malformed.
-pub(super) fn take_from(call: &mut wire::Call) -> Billing {
-    let name = |name: &str| (!name.is_empty()).then(|| name.into());
-    // A later release may know more transports. That must not cost the call.
-    let transport = transport_in(call.source_transport).ok();
-    Billing {
-        source: transport.zip(address_in(&call.source, "source").ok().flatten()),
-        route: call.route.as_str().into(),
-        skipped_trunks: Box::default(),
-        number: call.number.as_str().into(),
-        user: name(&call.user),
-        user_trunk: call.user_trunk.take().map(Into::into),
-        called_user: name(&call.called_user),
-        is_picked_up: call.picked_up(),
-        is_withheld: call.withheld(),
-        has_left_tenant: call.left_tenant(),
-        transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
-        fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
-        nas: None,
-        first_node: (!call.first_node.is_empty()).then(|| call.first_node.as_str().into()),
-        takeovers: take(&mut call.takeovers_ms),
-        silent_since_ms: call.silent_since_ms,
-        contacts: Box::default(),
-        queue: call.queue.take().map(queue::from_wire),
-        sms: None,
-        vector: call.vector.take().map(charging_vector::from_wire),
-        identity: call.identity.take().map(identity::from_wire),
+// Reading these fields never fails, so that even a call with a damaged record is billed.
+fields! {
+    Billing <=> wire::Call {
+        route,
+        number,
+        user,
+        user_trunk,
+        called_user,
+        is_picked_up as picked_up,
+        is_withheld as withheld,
+        has_left_tenant as left_tenant,
+        first_node,
+        takeovers as takeovers_ms,
+        silent_since_ms,
+        queue,
+        vector,
+        identity,
     }
+    write(billing) {
+        source: address_out(billing.source.map(|(_, address)| address)),
+        source_transport: billing.source.map_or(0, |(transport, _)| transport.to_wire()),
+        nas: address_out(billing.nas.map(|ip| (ip, 0).into())),
+        transfer_of: billing.transfer_of.map_or(0, |call| call.0),
+        fields: billing.fields.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect(),
+        ..Default::default()
+    }
+    read(stored) {
+        // A later release may know more transports. That must not cost the call.
+        source: Transport::take_from(&mut stored.source_transport, "transport")
+            .ok()
+            .zip(address_in(&stored.source, "source").ok().flatten()),
+        nas: address_in(&stored.nas, "address for RADIUS").ok().flatten().map(|nas| nas.ip()),
+        transfer_of: Some(CallId(stored.transfer_of)).filter(|call| call.0 != 0),
+        fields: take(&mut stored.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
+        // These are not replicated.
+        skipped_trunks: Box::default(),
+        contacts: Box::default(),
+        sms: None,
+    }
+}
+
+fields! { ChargingVector <=> wire::ChargingVector { icid, orig_ioi, term_ioi, transit_ioi } }
+
+fields! { CdrIdentity <=> wire::CallerIdentity { asserted, verstat, received, sent, rule, action } }
+
+fields! {
+    Signature <=> wire::CallerSignature { origid, certificate }
+    write(signature) { attestation: signature.attestation.map(String::from) }
+    read(stored) {
+        attestation: stored.attestation.as_ref().and_then(|letter| letter.chars().next()),
+    }
+}
+
+fields! {
+    QueueVisit <=> wire::QueueVisit { queue, agent, outcome }
+    write(visit) {
+        inherited_from: visit.inherited.map(|place| place.call.0),
+        inherited_since_ms: visit.inherited.map_or(0, |place| place.since_ms),
+        context: visit.context.iter().map(|(name, value)| {
+            wire::ContextHeader { name: name.to_wire(), value: value.to_wire() }
+        }).collect(),
+        turned_away: visit.turned_away.iter().map(|(queue, outcome)| {
+            wire::QueueRefusal { queue: queue.to_wire(), outcome: outcome.to_wire() }
+        }).collect(),
+    }
+    read(stored) {
+        inherited: stored.inherited_from.map(|id| {
+            InheritedPlace { call: CallRef(id), since_ms: stored.inherited_since_ms }
+        }),
+        context: stored.context.drain(..).map(|it| (it.name.into(), it.value.into())).collect(),
+        turned_away: stored.turned_away.drain(..).map(|it| {
+            (it.queue.into(), outcome_in(&it.outcome))
+        }).collect(),
+    }
+}
+
+impl Stored<String> for QueueOutcome {
+    fn to_wire(&self) -> String {
+        self.as_str().to_owned()
+    }
+
+    fn take_from(wire: &mut String, _: &'static str) -> Result<Self, RecordError> {
+        Ok(outcome_in(wire))
+    }
+}
+
+/// A later release may know more outcomes.
+fn outcome_in(word: &str) -> QueueOutcome {
+    QueueOutcome::named(word).unwrap_or(QueueOutcome::Other)
+}
+
+#[cfg(test)]
+pub(super) fn example_vector() -> Option<std::sync::Arc<ChargingVector>> {
+    ChargingVector::parse("icid-value=1;orig-ioi=a;term-ioi=b;transit-ioi=t.1")
+        .map(std::sync::Arc::new)
+}
+
+#[cfg(test)]
+pub(super) fn example_identity() -> Box<CdrIdentity> {
+    let certificate = "https://a.example/sp.pem".into();
+    Box::new(CdrIdentity {
+        asserted: Some("tel:+4989555".into()),
+        verstat: Some("TN-Validation-Passed".into()),
+        received: Some(Signature::default()),
+        sent: Some(Signature { attestation: Some('A'), origid: Some("1".into()), certificate }),
+        rule: Some("own".into()),
+        action: Some("replace".into()),
+    })
+}
+
+#[cfg(test)]
+pub(super) fn example_queue() -> Box<QueueVisit> {
+    Box::new(QueueVisit {
+        queue: "600@example.com".into(),
+        agent: Some("10@example.com".into()),
+        outcome: QueueOutcome::Offer,
+        inherited: Some(InheritedPlace { call: CallRef(7), since_ms: 1_000 }),
+        context: vec![("X-Case".into(), "17".into())],
+        turned_away: vec![("610@example.com".into(), QueueOutcome::Full)],
+    })
 }

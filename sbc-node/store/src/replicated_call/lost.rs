@@ -4,10 +4,10 @@ use prost::Message as _;
 use sbc_contract::call_id::CallId;
 use sbc_contract::sip::value::FromValue;
 use sbc_contract::sip::{NameAddr, reason_phrase};
-use sbc_contract::{Cdr, CdrLeg, EndCause, EndedBy, Written, redact};
+use sbc_contract::{Billing, Cdr, CdrLeg, EndCause, EndedBy, Written, redact};
 use sbc_proto::record::v1 as wire;
 
-use super::{address_in, billing};
+use super::{Stored as _, address_in};
 
 const REASON: &str = "SIP;cause=500;text=\"the call could not be continued\"";
 
@@ -32,8 +32,7 @@ pub fn clock_of(row: &[u8]) -> (u64, Option<i64>) {
 /// not protobuf at all leaves only the call's id.
 pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {
     let mut record = wire::Call::decode(row).unwrap_or_default();
-    let mut billing = billing::take_from(&mut record);
-    billing.nas = address_in(&record.nas, "address for RADIUS").ok().flatten().map(|nas| nas.ip());
+    let mut billing = Billing::take_from(&mut record, "billing").unwrap_or_default();
     // It makes the node look for another node's CDR first.
     billing.takeovers.push(now_ms);
     let started_ms = if record.started_ms == 0 { now_ms } else { record.started_ms };

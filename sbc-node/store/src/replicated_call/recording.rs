@@ -9,132 +9,92 @@ use sbc_contract::{
 };
 use sbc_proto::record::v1 as wire;
 
-use super::{RecordError, leg_in, leg_out, side_in, side_out};
+use super::{RecordError, Stored, fields};
 
-pub(super) fn recording_out(recording: &ReplicatedRecording) -> wire::Recording {
-    let policy = &recording.policy;
-    wire::Recording {
-        id: recording.id.0,
-        began_ms: recording.began_ms,
-        always: policy.mode != RecordMode::Offered,
-        required: policy.mode == RecordMode::Required,
-        to_file: policy.file,
-        to_recorders: policy.recorders.iter().map(ToString::to_string).collect(),
+fields! {
+    ReplicatedRecording <=> wire::Recording {
+        id,
+        began_ms,
+        is_swapped as swapped,
+        participants,
+        files,
+        parts,
+        recorders,
+    }
+    write(recording) {
         on: recording.state != RecordingState::Off,
         paused_ms: match recording.state {
             RecordingState::Paused { since_ms } => Some(since_ms),
             RecordingState::Off | RecordingState::On => None,
         },
-        swapped: recording.is_swapped,
-        participants: recording.participants.iter().map(participant_out).collect(),
-        files: recording.files,
-        parts: recording.parts.iter().map(part_out).collect(),
-        recorders: recording.recorders.iter().map(recorder_out).collect(),
+        ..recording.policy.to_wire()
     }
-}
-
-pub(super) fn recording_in(recording: wire::Recording) -> Result<ReplicatedRecording, RecordError> {
-    let mode = match (recording.required, recording.always) {
-        (true, _) => RecordMode::Required,
-        (false, true) => RecordMode::Always,
-        (false, false) => RecordMode::Offered,
-    };
-    let recorders = recording.to_recorders.into_iter().map(Into::into).collect();
-    Ok(ReplicatedRecording {
-        id: CallId(recording.id),
-        began_ms: recording.began_ms,
-        policy: RecordPolicy { mode, file: recording.to_file, recorders },
-        state: match (recording.on, recording.paused_ms) {
+    read(stored) {
+        state: match (stored.on, stored.paused_ms) {
             (false, _) => RecordingState::Off,
             (true, None) => RecordingState::On,
             (true, Some(since_ms)) => RecordingState::Paused { since_ms },
         },
-        is_swapped: recording.swapped,
-        participants: recording.participants.into_iter().map(participant_in).collect(),
-        files: recording.files,
-        parts: recording.parts.into_iter().map(part_in).collect(),
-        recorders: recording.recorders.into_iter().map(recorder_in).collect::<Result<_, _>>()?,
-    })
-}
-
-fn participant_out(person: &Participant) -> wire::Participant {
-    wire::Participant {
-        number: person.number,
-        uri: person.uri.to_string(),
-        name: person.name.to_string(),
-        private: person.is_private,
-        from_ms: person.from_ms,
-        to_ms: person.to_ms,
+        policy: RecordPolicy::take_from(stored, "policy")?,
     }
 }
 
-fn participant_in(person: wire::Participant) -> Participant {
-    Participant {
-        number: person.number,
-        uri: person.uri.into(),
-        name: person.name.into(),
-        is_private: person.private,
-        from_ms: person.from_ms,
-        to_ms: person.to_ms,
+fields! {
+    RecordPolicy <=> wire::Recording { file as to_file, recorders as to_recorders }
+    write(policy) {
+        always: policy.mode != RecordMode::Offered,
+        required: policy.mode == RecordMode::Required,
+        ..Default::default()
+    }
+    read(stored) {
+        mode: match (stored.required, stored.always) {
+            (true, _) => RecordMode::Required,
+            (false, true) => RecordMode::Always,
+            (false, false) => RecordMode::Offered,
+        },
     }
 }
 
-fn part_out(part: &RecordingPart) -> wire::RecordingPart {
-    let word =
-        |failure: Option<RecordingFailure>| failure.map_or("", |own| own.as_str()).to_owned();
-    let gap = |gap: &Gap| wire::RecordingGap {
-        at_ms: gap.at_ms,
-        duration_ms: gap.duration_ms,
-        failure: word(gap.fault.map(RecordingFailure::from)),
-    };
-    let mut out = wire::RecordingPart {
-        node: part.node.to_string(),
-        from_ms: part.from_ms,
-        to_ms: part.to_ms,
-        gaps: part.gaps.iter().map(gap).collect(),
+fields! {
+    Participant <=> wire::Participant { number, uri, name, is_private as private, from_ms, to_ms }
+}
+
+fields! {
+    ReplicatedRecorder <=> wire::Recorder { name, leg: "dialog of a recorder", known }
+    write(recorder) {
+        first: recorder.streams[0].to_wire(),
+        second: recorder.streams[1].to_wire(),
+    }
+    read(stored) {
+        streams: [
+            Stored::take_from(&mut stored.first, "stream of a recorder")?,
+            Stored::take_from(&mut stored.second, "stream of a recorder")?,
+        ],
+    }
+}
+
+// A failure that only a later release knows is left out: it must not cost the call.
+fields! {
+    RecordingPart <=> wire::RecordingPart { node, from_ms, to_ms, gaps }
+    write(part) {
         digest: part.digest.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest)),
-        failure: word(part.failure),
+        failure: failure_out(part.failure),
         status: part.status.map_or(0, u32::from),
-        ..wire::RecordingPart::default()
-    };
-    match &part.target {
-        RecordingTarget::File(name) => out.file = name.to_string(),
-        RecordingTarget::Recorder { name, trunk, call_id } => {
-            out.recorder = name.to_string();
-            out.trunk = trunk.to_string();
-            out.call_id = call_id.to_string();
-        }
-        RecordingTarget::Nowhere => {}
+        ..target_out(&part.target)
     }
-    out
+    read(stored) {
+        digest: <[u8; 32]>::try_from(&*stored.digest).ok(),
+        failure: RecordingFailure::named(&stored.failure),
+        status: u16::try_from(stored.status).ok().filter(|status| *status != 0),
+        target: target_in(stored),
+    }
 }
 
-/// A failure that only a later release knows is left out: it must not cost the call.
-fn part_in(part: wire::RecordingPart) -> RecordingPart {
-    let target = if !part.file.is_empty() {
-        RecordingTarget::File(part.file.into())
-    } else if !part.recorder.is_empty() {
-        let name = part.recorder.into();
-        RecordingTarget::Recorder { name, trunk: part.trunk.into(), call_id: part.call_id.into() }
-    } else {
-        RecordingTarget::Nowhere
-    };
-    let gap = |gap: wire::RecordingGap| Gap {
-        at_ms: gap.at_ms,
-        duration_ms: gap.duration_ms,
-        fault: FAULTS
-            .into_iter()
-            .find(|fault| RecordingFailure::from(*fault).as_str() == gap.failure),
-    };
-    RecordingPart {
-        target,
-        node: part.node.into(),
-        from_ms: part.from_ms,
-        to_ms: part.to_ms,
-        gaps: part.gaps.into_iter().map(gap).collect(),
-        digest: <[u8; 32]>::try_from(&*part.digest).ok(),
-        failure: RecordingFailure::named(&part.failure),
-        status: u16::try_from(part.status).ok().filter(|status| *status != 0),
+fields! {
+    Gap <=> wire::RecordingGap { at_ms, duration_ms }
+    write(gap) { failure: failure_out(gap.fault.map(RecordingFailure::from)) }
+    read(stored) {
+        fault: FAULTS.into_iter().find(|it| RecordingFailure::from(*it).as_str() == stored.failure),
     }
 }
 
@@ -146,26 +106,36 @@ const FAULTS: [RecordingFault; 5] = [
     RecordingFault::Takeover,
 ];
 
-fn recorder_out(recorder: &ReplicatedRecorder) -> wire::Recorder {
-    let [first, second] = recorder.streams.each_ref().map(|stream| Some(side_out(stream)));
-    wire::Recorder {
-        name: recorder.name.clone(),
-        leg: Some(leg_out(&recorder.leg)),
-        first,
-        second,
-        known: recorder.known,
-    }
+fn failure_out(failure: Option<RecordingFailure>) -> String {
+    failure.map_or("", |failure| failure.as_str()).to_owned()
 }
 
-fn recorder_in(recorder: wire::Recorder) -> Result<ReplicatedRecorder, RecordError> {
-    let [first, second] = [recorder.first, recorder.second]
-        .map(|stream| side_in(stream.ok_or(RecordError::Missing("stream of a recorder"))?));
-    Ok(ReplicatedRecorder {
-        name: recorder.name,
-        leg: leg_in(recorder.leg.ok_or(RecordError::Missing("dialog of a recorder"))?)?,
-        streams: [first?, second?],
-        known: recorder.known,
-    })
+fn target_out(target: &RecordingTarget) -> wire::RecordingPart {
+    let mut out = wire::RecordingPart::default();
+    match target {
+        RecordingTarget::File(name) => out.file = name.to_string(),
+        RecordingTarget::Recorder { name, trunk, call_id } => {
+            out.recorder = name.to_string();
+            out.trunk = trunk.to_string();
+            out.call_id = call_id.to_string();
+        }
+        RecordingTarget::Nowhere => {}
+    }
+    out
+}
+
+fn target_in(part: &wire::RecordingPart) -> RecordingTarget {
+    if !part.file.is_empty() {
+        RecordingTarget::File(part.file.as_str().into())
+    } else if !part.recorder.is_empty() {
+        RecordingTarget::Recorder {
+            name: part.recorder.as_str().into(),
+            trunk: part.trunk.as_str().into(),
+            call_id: part.call_id.as_str().into(),
+        }
+    } else {
+        RecordingTarget::Nowhere
+    }
 }
 
 #[cfg(test)]

@@ -4,73 +4,47 @@ use sbc_contract::sdp::{Format, Scheme};
 use sbc_contract::{KnownFormat, LastEncryption, SdpHistory};
 use sbc_proto::record::v1 as wire;
 
-pub(super) fn history_out(history: &SdpHistory) -> wire::SdpHistory {
-    let format = |known: &KnownFormat| wire::KnownFormat {
-        stream: known.stream.into(),
-        is_peers: known.is_peers,
-        payload_type: known.format.payload.into(),
-        encoding: known.format.encoding.to_string(),
-        parameters: known.format.parameters.to_string(),
-    };
-    let formats = history.formats.iter().map(format).collect();
-    let swapped_lines = history.swapped_lines.into_iter().flatten().map(u32::from).collect();
-    let SdpHistory { was_two_way, has_other_sent, is_held_untold, encryption, .. } = *history;
-    wire::SdpHistory {
-        formats,
-        was_two_way,
-        swapped_lines,
-        has_other_sent,
-        is_held_untold,
-        audio_scheme: scheme_out(encryption.audio).into(),
-        video_scheme: scheme_out(encryption.video).into(),
-        text_scheme: scheme_out(encryption.text).into(),
-        has_chat_tls: encryption.has_chat_tls,
+use super::{RecordError, Stored, fields, variants};
+
+fields! {
+    SdpHistory <=> wire::SdpHistory { was_two_way, has_other_sent, is_held_untold }
+    write(history) {
+        formats: history.formats.to_wire(),
+        swapped_lines: history.swapped_lines.into_iter().flatten().map(u32::from).collect(),
+        ..history.encryption.to_wire()
+    }
+    read(stored) {
+        // Numbers that are out of range are left out: the call can go on without them.
+        formats: stored.formats.iter_mut().flat_map(|it| KnownFormat::take_from(it, "format")).collect(),
+        swapped_lines: match stored.swapped_lines[..] {
+            [one, other] => u8::try_from(one).ok().zip(u8::try_from(other).ok()).map(Into::into),
+            _ => None,
+        },
+        encryption: LastEncryption::take_from(stored, "encryption")?,
     }
 }
 
-fn scheme_out(scheme: Scheme) -> wire::sdp_history::Scheme {
-    match scheme {
-        Scheme::Plain => wire::sdp_history::Scheme::Plain,
-        Scheme::Sdes => wire::sdp_history::Scheme::Sdes,
-        Scheme::Dtls => wire::sdp_history::Scheme::Dtls,
+fields! {
+    LastEncryption <=> wire::SdpHistory {
+        audio as audio_scheme,
+        video as video_scheme,
+        text as text_scheme,
+        has_chat_tls,
     }
+    write(_) { ..Default::default() }
 }
 
-fn scheme_in(scheme: wire::sdp_history::Scheme) -> Scheme {
-    match scheme {
-        wire::sdp_history::Scheme::Plain => Scheme::Plain,
-        wire::sdp_history::Scheme::Sdes => Scheme::Sdes,
-        wire::sdp_history::Scheme::Dtls => Scheme::Dtls,
-    }
+variants!(Scheme <=> wire::sdp_history::Scheme { Plain, Sdes, Dtls } else Plain);
+
+fields! {
+    KnownFormat <=> wire::KnownFormat { stream, is_peers }
+    write(known) { ..known.format.to_wire() }
+    read(stored) { format: Format::take_from(stored, "format")? }
 }
 
-/// A format whose numbers are out of range is left out: the call can go on without it.
-pub(super) fn history_in(history: wire::SdpHistory) -> SdpHistory {
-    let format = |known: wire::KnownFormat| {
-        let format = Format {
-            payload: known.payload_type.try_into().ok()?,
-            encoding: known.encoding.into(),
-            parameters: known.parameters.into(),
-        };
-        Some(KnownFormat {
-            stream: known.stream.try_into().ok()?,
-            is_peers: known.is_peers,
-            format,
-        })
-    };
-    let encryption = LastEncryption {
-        audio: scheme_in(history.audio_scheme()),
-        video: scheme_in(history.video_scheme()),
-        text: scheme_in(history.text_scheme()),
-        has_chat_tls: history.has_chat_tls,
-    };
-    let formats = history.formats.into_iter().filter_map(format).collect();
-    let swapped_lines = match history.swapped_lines[..] {
-        [one, other] => u8::try_from(one).ok().zip(u8::try_from(other).ok()).map(Into::into),
-        _ => None,
-    };
-    let wire::SdpHistory { was_two_way, has_other_sent, is_held_untold, .. } = history;
-    SdpHistory { formats, was_two_way, swapped_lines, has_other_sent, is_held_untold, encryption }
+fields! {
+    Format <=> wire::KnownFormat { payload as payload_type, encoding, parameters }
+    write(_) { ..Default::default() }
 }
 
 #[cfg(test)]

@@ -4,60 +4,32 @@ use sbc_contract::media::{Play, PlayMode};
 use sbc_contract::{ReplicatedServices, ReplicatedSideServices};
 use sbc_proto::record::v1 as wire;
 
-/// `None` for a call without services.
-pub(super) fn services_out(services: &ReplicatedServices) -> Option<wire::Services> {
-    if *services == ReplicatedServices::default() {
-        return None;
-    }
-    let [a, b] = services.sides.each_ref().map(|side| {
-        Some(wire::SideServices {
-            play: side.play.as_ref().map(|play| wire::Play {
-                sound: play.sound.to_string(),
-                began_ms: play.began_ms,
-                repeat: play.repeat,
-                mode: mode_out(play.mode).into(),
-            }),
-            listens: side.listens,
-            gathers: side.gathers,
-        })
-    });
-    Some(wire::Services { converts: services.converts, a, b })
+use super::{RecordError, Stored, fields, take_or_default, variants};
+
+fields! {
+    ReplicatedServices <=> wire::Services { converts }
+    write(services) { a: services.sides[0].to_wire(), b: services.sides[1].to_wire() }
+    read(stored) { sides: [take_or_default(&mut stored.a)?, take_or_default(&mut stored.b)?] }
 }
 
-pub(super) fn services_in(services: Option<wire::Services>) -> ReplicatedServices {
-    let wire::Services { converts, a, b } = services.unwrap_or_default();
-    let sides = [a, b].map(Option::unwrap_or_default).map(|side| ReplicatedSideServices {
-        play: side.play.map(|play| Play {
-            mode: mode_in(play.mode()),
-            sound: play.sound.into(),
-            began_ms: play.began_ms,
-            repeat: play.repeat,
-        }),
-        listens: side.listens,
-        gathers: side.gathers,
-    });
-    ReplicatedServices { converts, sides }
-}
+fields! { ReplicatedSideServices <=> wire::SideServices { play, listens, gathers } }
 
-fn mode_out(mode: PlayMode) -> wire::PlayMode {
-    match mode {
-        PlayMode::Replace => wire::PlayMode::Replace,
-        PlayMode::Fill => wire::PlayMode::Fill,
-        PlayMode::Until => wire::PlayMode::Until,
-    }
-}
+fields! { Play <=> wire::Play { sound, began_ms, repeat, mode } }
 
-fn mode_in(mode: wire::PlayMode) -> PlayMode {
-    match mode {
-        wire::PlayMode::Replace => PlayMode::Replace,
-        wire::PlayMode::Fill => PlayMode::Fill,
-        wire::PlayMode::Until => PlayMode::Until,
-    }
-}
+variants!(PlayMode <=> wire::PlayMode { Replace, Fill, Until } else Replace);
 
 #[cfg(test)]
 mod tests {
+    use super::super::unless_default;
     use super::*;
+
+    fn services_out(services: &ReplicatedServices) -> Option<wire::Services> {
+        unless_default(services)
+    }
+
+    fn services_in(mut services: Option<wire::Services>) -> ReplicatedServices {
+        take_or_default(&mut services).expect("readable")
+    }
 
     #[test]
     fn services_are_read_as_they_were_written() {

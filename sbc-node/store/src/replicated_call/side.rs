@@ -5,86 +5,73 @@ use sbc_contract::{
 };
 use sbc_proto::record::v1 as wire;
 
-use super::{RecordError, address_in, address_out, transport_in, transport_out};
+use super::{RecordError, Stored, fields};
 
-/// `None` for an empty side, as in most calls.
-pub(super) fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
-    if *side == ReplicatedSide::default() {
-        return None;
+fields! {
+    ReplicatedSide <=> wire::CallSide {
+        asserted,
+        from,
+        shown,
+        is_private as private,
+        requests,
+        offerless_seq,
+        answered_offerless_seq,
+        transfer,
+        has_hung_up as hung_up,
+        is_joining as joining,
     }
-    let refers = side.refers.iter().map(|&(theirs, ours)| wire::PassedRefer { theirs, ours });
-    let cause = side.end.filter(|end| !end.is_handed_over()).and_then(|end| end.cause);
-    Some(wire::CallSide {
-        asserted: side.asserted.as_deref().map(Into::into),
-        from: side.from.as_deref().map(Into::into),
-        shown: side.shown.as_deref().map(Into::into),
-        private: side.is_private,
-        requests: side.requests.iter().map(request_out).collect(),
-        offerless_seq: side.offerless_seq,
-        answered_offerless_seq: side.answered_offerless_seq,
-        transfer: side.transfer.map(|t| wire::Transfer { seq: t.seq, silent: t.is_silent }),
-        refers: refers.collect(),
-        hung_up: side.has_hung_up,
-        joining: side.is_joining.then_some(true),
+    write(side) {
+        refers: side.refers.iter().map(|&(theirs, ours)| wire::PassedRefer { theirs, ours }).collect(),
         ended_ms: side.end.map(|end| end.at_ms),
         handed_over: side.end.is_some_and(ReplicatedEnd::is_handed_over),
-        end_cause: cause.map(|cause| cause.as_str().to_owned()),
-    })
-}
-
-pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, RecordError> {
-    let side = side.unwrap_or_default();
-    let cause = side.handed_over.then_some(EndCause::Transferred);
-    let cause = cause.or(side.end_cause.as_deref().map(cause_in));
-    Ok(ReplicatedSide {
-        asserted: side.asserted.map(Into::into),
-        from: side.from.map(Into::into),
-        shown: side.shown.map(Into::into),
-        is_private: side.private,
-        requests: side.requests.into_iter().map(request_in).collect::<Result<_, _>>()?,
-        offerless_seq: side.offerless_seq,
-        answered_offerless_seq: side.answered_offerless_seq,
-        transfer: side.transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.silent }),
-        refers: side.refers.iter().map(|refer| (refer.theirs, refer.ours)).collect(),
-        has_hung_up: side.hung_up,
-        is_joining: side.joining == Some(true),
-        end: side.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, cause }),
-    })
-}
-
-/// A cause of a later release is unknown, but the call has ended all the same.
-fn cause_in(word: &str) -> EndCause {
-    EndCause::named(word).unwrap_or(EndCause::InternalError)
-}
-
-fn request_out(request: &ReplicatedRequest) -> wire::OpenRequest {
-    wire::OpenRequest {
-        head: request.head.clone(),
-        transport: transport_out(request.transport).into(),
-        local: address_out(Some(request.local)),
-        remote: address_out(Some(request.remote)),
-        ok: request.ok.clone(),
-        answered: request.is_answered.then_some(true),
+        end_cause: side.end.and_then(cause_out),
+    }
+    read(stored) {
+        refers: stored.refers.iter().map(|refer| (refer.theirs, refer.ours)).collect(),
+        end: stored.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, cause: cause_in(stored) }),
     }
 }
 
-fn request_in(request: wire::OpenRequest) -> Result<ReplicatedRequest, RecordError> {
-    let address = |bytes, what| address_in(bytes, what)?.ok_or(RecordError::Missing(what));
-    Ok(ReplicatedRequest {
-        transport: transport_in(request.transport)?,
-        local: address(&request.local, "destination of a request")?,
-        remote: address(&request.remote, "source of a request")?,
-        head: request.head,
-        ok: request.ok,
-        is_answered: request.answered == Some(true),
-    })
+fields! {
+    ReplicatedRequest <=> wire::OpenRequest {
+        head,
+        transport,
+        local: "destination of a request",
+        remote: "source of a request",
+        ok,
+        is_answered as answered,
+    }
+}
+
+fields! { ReplicatedTransfer <=> wire::Transfer { seq, is_silent as silent } }
+
+/// The word for the cause of an end. A transfer has the flag `handed_over` instead.
+fn cause_out(end: ReplicatedEnd) -> Option<String> {
+    if end.is_handed_over() { None } else { Some(end.cause?.as_str().to_owned()) }
+}
+
+fn cause_in(side: &wire::CallSide) -> Option<EndCause> {
+    if side.handed_over {
+        return Some(EndCause::Transferred);
+    }
+    // A cause of a later release is unknown, but the call has ended all the same.
+    Some(EndCause::named(side.end_cause.as_deref()?).unwrap_or(EndCause::InternalError))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use sbc_contract::net::Transport;
 
+    use super::super::{take_or_default, unless_default};
     use super::*;
+
+    fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
+        unless_default(side)
+    }
+
+    fn from_wire(mut side: Option<wire::CallSide>) -> Result<ReplicatedSide, RecordError> {
+        take_or_default(&mut side)
+    }
 
     /// A side with every field set.
     pub(crate) fn busy() -> ReplicatedSide {

@@ -4,56 +4,33 @@
 use sbc_contract::media::{FaxReport, Interval, Mos, Quality, Tally};
 use sbc_proto::record::v1 as wire;
 
-pub(super) fn to_wire(tally: &Tally) -> wire::Tally {
-    wire::Tally {
-        packets: tally.packets,
-        bytes: tally.bytes,
-        dropped: tally.dropped,
-        lost: tally.lost,
-        quality: tally.quality.map(|quality| wire::Quality {
-            mean_mos: quality.mean.0.into(),
-            weight: quality.weight,
-            round_trip_ms: quality.round_trip_ms,
-            worst_mos: quality.worst.mos.0.into(),
-            worst_at_ms: quality.worst.at_ms,
-            worst_loss: quality.worst.loss.into(),
-            worst_jitter_us: quality.worst.jitter_us,
-            worst_round_trip_ms: quality.worst.round_trip_ms,
-        }),
-        fax: tally.fax.map(|fax| wire::Fax {
-            pages: fax.pages.into(),
-            bit_rate: fax.bit_rate.map(u32::from),
-            ecm: fax.ecm,
-            complete: fax.is_complete,
-        }),
+use super::{RecordError, Stored, fields};
+
+fields! { Tally <=> wire::Tally { packets, bytes, dropped, lost, quality, fax } }
+
+fields! {
+    Quality <=> wire::Quality { weight, round_trip_ms }
+    write(quality) { mean_mos: quality.mean.0.into(), ..quality.worst.to_wire() }
+    read(stored) {
+        mean: Mos(clamped(stored.mean_mos)),
+        worst: Interval::take_from(stored, "worst interval")?,
     }
 }
 
-pub(super) fn from_wire(tally: &wire::Tally) -> Tally {
-    Tally {
-        packets: tally.packets,
-        bytes: tally.bytes,
-        dropped: tally.dropped,
-        lost: tally.lost,
-        quality: tally.quality.as_ref().map(|quality| Quality {
-            mean: Mos(clamped(quality.mean_mos)),
-            weight: quality.weight,
-            round_trip_ms: quality.round_trip_ms,
-            worst: Interval {
-                mos: Mos(clamped(quality.worst_mos)),
-                at_ms: quality.worst_at_ms,
-                loss: clamped(quality.worst_loss),
-                jitter_us: quality.worst_jitter_us,
-                round_trip_ms: quality.worst_round_trip_ms,
-            },
-        }),
-        fax: tally.fax.as_ref().map(|fax| FaxReport {
-            pages: clamped(fax.pages),
-            bit_rate: fax.bit_rate.map(clamped),
-            ecm: fax.ecm,
-            is_complete: fax.complete,
-        }),
+fields! {
+    Interval <=> wire::Quality {
+        at_ms as worst_at_ms,
+        jitter_us as worst_jitter_us,
+        round_trip_ms as worst_round_trip_ms,
     }
+    write(it) { worst_mos: it.mos.0.into(), worst_loss: it.loss.into(), ..Default::default() }
+    read(stored) { mos: Mos(clamped(stored.worst_mos)), loss: clamped(stored.worst_loss) }
+}
+
+fields! {
+    FaxReport <=> wire::Fax { ecm, is_complete as complete }
+    write(fax) { pages: fax.pages.into(), bit_rate: fax.bit_rate.map(u32::from) }
+    read(stored) { pages: clamped(stored.pages), bit_rate: stored.bit_rate.map(clamped) }
 }
 
 fn clamped(value: u32) -> u16 {
