@@ -403,7 +403,8 @@ fn write_section(sections: &[Section], path: &str, out: &mut String) {
     }
 }
 
-/// The structs of a file whose doc comment begins with the name of a section.
+/// The structs of a file whose doc comment begins with the name of a section. The struct in
+/// `trunk_keys!` is indented, and its keys follow it up to the end of the macro.
 fn sections_of(path: &Path) -> Vec<Section> {
     let text = read(path);
     let (mut found, mut doc, mut attributes) = (Vec::new(), Vec::new(), String::new());
@@ -411,7 +412,7 @@ fn sections_of(path: &Path) -> Vec<Section> {
     while let Some(line) = lines.next() {
         if let Some(text) = doc_line(line) {
             doc.push(text);
-        } else if line.starts_with(['#', ' ', ')']) {
+        } else if line.starts_with(['#', ' ', ')']) && !line.starts_with("    struct ") {
             attributes += line;
         } else {
             let is_section = |first: &String| first.starts_with("`[") && first.ends_with("]`");
@@ -439,7 +440,7 @@ fn has_default(attributes: &str) -> bool {
 /// The fields of a struct up to its end.
 fn keys<'t>(lines: impl Iterator<Item = &'t str>, all_optional: bool) -> Vec<Key> {
     let (mut found, mut doc, mut attributes) = (Vec::new(), Vec::new(), String::new());
-    for line in lines.take_while(|line| *line != "}") {
+    for line in lines.take_while(|line| *line != "}").filter(|line| !line.is_empty()) {
         let line = line.trim();
         if let Some(text) = doc_line(line) {
             doc.push(text);
@@ -447,13 +448,19 @@ fn keys<'t>(lines: impl Iterator<Item = &'t str>, all_optional: bool) -> Vec<Key
             attributes += line;
         } else {
             let (field, kind) = line.trim_end_matches(',').split_once(": ").expect(line);
+            // In `trunk_keys!`, an optional key is `[InProxy] key: Type` with or without `=> field`.
+            let is_optional_trunk_key = field.starts_with('[');
+            let kind = kind.split(" => ").next().unwrap_or(kind);
             let field = field.rsplit(' ').next().unwrap_or(field);
             let renamed =
                 attributes.split_once("rename = \"").and_then(|(_, r)| r.split('"').next());
             let name = renamed.map_or_else(|| kebab(field), str::to_owned);
             let text = doc.join(" ");
             assert!(!text.is_empty(), "the key {name} has no doc comment");
-            let optional = all_optional || kind.starts_with("Option") || has_default(&attributes);
+            let optional = all_optional
+                || is_optional_trunk_key
+                || kind.starts_with("Option")
+                || has_default(&attributes);
             let (meaning, default) = match text.split_once("Default: ") {
                 Some((meaning, default)) => (meaning.trim(), default.trim_end_matches('.')),
                 None => (text.as_str(), if optional { "none" } else { "needed" }),

@@ -106,7 +106,13 @@ fn keepalive(cx: &mut Context<'_>, raw: &Spanned<super::value::Span>) -> Duratio
 }
 
 /// The media services of a trunk.
-pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
+/// `plain` has the values of the plain keys, and the defaults of the others.
+pub(super) fn of_trunk(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    raw: &raw::Trunk,
+    plain: &AudioPolicy,
+) -> AudioPolicy {
     let min_mos = raw.min_mos.as_ref().and_then(|limit| mos(cx, limit));
     let bit_rate = raw.codecs.opus_bit_rate.as_ref();
     let policy = AudioPolicy {
@@ -114,14 +120,12 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         repacketize: raw.codecs.repacketize,
         opus_bit_rate: bit_rate.map(|rate| cx.bounded(Some(rate), 0, 6_000..=64_000)),
         opus_fec: raw.codecs.opus_fec,
-        dtmf: raw.dtmf,
-        fax: raw.fax,
         announce: announcements(cx, file, &raw.announce),
         ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
         hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),
         keepalive: raw.rtp_keepalive.as_ref().map(|every| keepalive(cx, every)),
-        needs_rtcp: raw.rtcp_reports,
-        min_mos: min_mos.unwrap_or(AudioPolicy::default().min_mos),
+        min_mos: min_mos.unwrap_or(plain.min_mos),
+        ..plain.clone()
     };
     let is_used = policy.reads_audio() || policy.announce != Announcements::default();
     if is_used && file.calls.anchor_media == Some(false) {

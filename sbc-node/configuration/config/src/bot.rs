@@ -162,7 +162,7 @@ fn one(
         cx.problem(span, fault);
     }
     if let Some(number) = &raw.on_loss
-        && (!trunk.refer || trunk.transfers == Transfers::Refuse)
+        && (trunk.refer == Some(false) || trunk.transfers == Transfers::Refuse)
     {
         cx.problem(number.span(), "on-loss is a transfer, which this trunk refuses");
     }

@@ -22,11 +22,10 @@ pub(super) fn convert(cx: &mut Context<'_>, raw: &raw::Trunk) -> Dialect {
         contact_user: raw.contact_user.as_ref().map(|user| own_user(cx, user, raw)),
         contact_host: raw.contact_host.as_ref().map(|host| host_name(cx, host)),
         trunk_group: trunk_group(cx, raw),
-        user_phone: raw.user_phone,
-        has_transport_param: raw.transport_param,
         from_user,
         caller_in: raw.caller_in.unwrap_or(usual),
-        dialled_in: raw.dialled_in,
+        // The other fields are plain keys.
+        ..Dialect::default()
     }
 }
 

@@ -76,6 +76,7 @@ pub mod succession;
 pub mod template;
 mod tenants;
 mod trunk;
+mod trunk_keys;
 mod turn;
 mod users;
 mod value;

@@ -16,334 +16,283 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use toml::Spanned;
 
 use super::secret::{HeaderText, SecretText};
-use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_, yes};
+use super::trunk_keys::trunk_keys;
+use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_};
 
-/// `[[trunk]]`
-///
-/// One SIP peer, such as a carrier or a PBX: where its requests come from, where requests to it go,
-/// and what may pass.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(super) struct Trunk {
+trunk_keys! {
+    /// `[[trunk]]`
+    ///
+    /// One SIP peer, such as a carrier or a PBX: where its requests come from, where requests to it go,
+    /// and what may pass.
+    struct Trunk;
+
     /// Name of the trunk in routes, logs, metrics and CDRs.
-    pub(super) name: Spanned<String>,
+    name: Spanned<String>,
     /// A trunk template ([`[[class]]`](#class)) that supplies the settings omitted here.
-    pub(super) class: Option<Spanned<String>>,
+    [Obeyed] class: Option<Spanned<String>> => class,
     /// Name of the interface that faces the peer. Default: needed, here or in the class.
-    pub(super) interface: Option<Spanned<String>>,
+    [Obeyed] interface: Option<Spanned<String>>,
     /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"`, `"telnyx"`,
     /// `"whatsapp"`, `"openai"`, `"livekit"` or `"mobile"`: applies that platform's interop
     /// settings ([platforms.md](platforms.md)).
-    pub(super) platform: Option<Spanned<Platform>>,
+    [OnlyForwards] platform: Option<Spanned<Platform>>,
     /// Next hops for outbound requests, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`.
     /// Names are resolved by RFC 3263. A trunk without peers is inbound only.
-    #[serde(default)]
-    pub(super) peers: Vec<Spanned<PeerText>>,
+    [Obeyed] peers: Vec<Spanned<PeerText>>,
     /// A [voice bot](bots.md) in place of `interface` and `peers`.
-    pub(super) bot: Option<Spanned<super::bot::Bot>>,
+    [OnlyForwards] bot: Option<Spanned<super::bot::Bot>>,
     /// An [SMSC](sms.md) in place of `interface` and `peers`.
-    pub(super) smpp: Option<Spanned<super::interconnect::Smpp>>,
+    [OnlyForwards] smpp: Option<Spanned<super::interconnect::Smpp>>,
     /// An [XMPP server](xmpp.md) in place of `interface` and `peers`.
-    pub(super) xmpp: Option<Spanned<super::xmpp::Xmpp>>,
+    [OnlyForwards] xmpp: Option<Spanned<super::xmpp::Xmpp>>,
     /// Source addresses that identify the trunk's inbound requests: `ADDR` or `NET/LEN`, optionally
     /// with `:PORT` or `tcp://`. The most specific match on the interface wins. Default: the peers.
-    #[serde(default)]
-    pub(super) sources: Vec<Spanned<SourceText>>,
+    [Obeyed] sources: Vec<Spanned<SourceText>>,
     /// The trunk has no sources, so it can share its peers with another trunk. New requests from
     /// those peers belong to the other trunk. Default: `false`.
-    #[serde(default)]
-    pub(super) outbound_only: bool,
+    [Obeyed] outbound_only: bool,
     /// In a [fleet](fleet.md#the-cell-of-a-request): the site cluster that handles this
     /// trunk's calls, registrations and limits. Default: none.
-    pub(super) cell: Option<Spanned<String>>,
+    [OnlyForwards] cell: Option<Spanned<String>> => cell,
     /// In a [fleet](fleet.md#outgoing-requests): sends calls, OPTIONS pings and registrations
     /// through the edge proxy. Default: `false`.
-    #[serde(default)]
-    pub(super) through_front: bool,
+    [OnlyForwards] through_front: bool => through_front,
     /// Transport for peers that specify none. Default: by RFC 3263.
-    pub(super) transport: Option<Transport_>,
+    [Obeyed] transport: Option<Transport_>,
     /// Domains expected in the peer's certificate. Inbound TLS clients from `sources` must present
     /// one of them. A peer configured by IP address must present the first.
-    #[serde(default)]
-    pub(super) tls_names: Vec<Spanned<String>>,
+    [Obeyed] tls_names: Vec<Spanned<String>>,
     /// Accepts wildcard certificates such as `*.example.com`, which RFC 5922 forbids but some
     /// carriers use. Default: `false`.
-    #[serde(default)]
-    pub(super) tls_wildcards: bool,
+    [Obeyed] tls_wildcards: bool,
     /// Client certificate for the trunk's peers: `{ chain = "FILE", key = "FILE" }`,
     /// `{ name = "NAME" }` or `"none"`. Trunks with the same peers share it. Default: the
     /// interface's first.
-    pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
+    [Obeyed] tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
     /// The enabled state. `sbcctl trunks enable` and `disable` override it,
     /// [on all nodes and across restarts](cluster.md#where-a-command-holds). Default: `true`.
-    #[serde(default = "yes")]
-    pub(super) enabled: bool,
+    [Obeyed] enabled: Option<bool> => enabled,
     /// `true`, or a table: sends OPTIONS pings to every peer. Default: `false`.
-    #[serde(default)]
-    pub(super) probe: ProbeSwitch,
+    [Obeyed] probe: ProbeSwitch,
     /// Accepts the trunk's requests only from these countries (two letters of ISO 3166-1). Needs
     /// `guard.country-file`. Default: all.
-    #[serde(default)]
-    pub(super) allow_countries: Vec<Spanned<String>>,
+    [Obeyed] allow_countries: Vec<Spanned<String>>,
     /// Blocks the trunk's requests from these countries.
-    #[serde(default)]
-    pub(super) deny_countries: Vec<Spanned<String>>,
+    [Obeyed] deny_countries: Vec<Spanned<String>>,
     /// Concurrent calls, inbound plus outbound, including ringing calls. Default: no limit.
-    pub(super) max_calls: Option<u32>,
+    [NoDialogs] max_calls: Option<u32>,
     /// New calls per second in both directions; bursts of one second's worth. Default: no limit.
-    pub(super) max_cps: Option<Spanned<f64>>,
+    [Obeyed] max_cps: Option<Spanned<f64>>,
     /// Media bandwidth limit for all its calls, in kbit/s per direction
     /// ([mobile.md](mobile.md#admission-by-bandwidth)). Default: no limit.
-    pub(super) max_kbps: Option<u32>,
+    [NoMedia] max_kbps: Option<u32> => max_kbps,
     /// Host in the Request-URI and To of outbound requests. A proxy changes only the Request-URI.
     /// Default: the peer's host; unchanged in a proxy.
-    pub(super) domain: Option<String>,
+    [Obeyed] domain: Option<String> => domain,
     /// Host in From and identity headers of outbound requests. Default: the SBC's advertised host.
-    pub(super) from_domain: Option<String>,
+    [NoChanges] from_domain: Option<String> => from_domain,
     /// Replaces the From user in outbound requests: fixed text, or `"{account}"` for the user name
     /// from `register` or else `credentials` ([trunks.md#interop-settings](trunks.md#interop-settings)). Default: the caller's
     /// number.
-    pub(super) from_user: Option<Spanned<String>>,
+    [NoChanges] from_user: Option<Spanned<String>>,
     /// Additional header that carries the caller's number: `"p-preferred-identity"`,
     /// `"p-asserted-identity"`, `"remote-party-id"` or `"none"`. Default: `"p-preferred-identity"`
     /// with `from-user`, else `"none"`.
-    pub(super) caller_in: Option<CallerHeader>,
+    [OnlyForwards] caller_in: Option<CallerHeader>,
     /// The field with the dialled number in inbound requests: `"ruri"`, `"to"`,
     /// `"p-called-party-id"` or `"p-preferred-identity"`. Default: `"ruri"`.
-    #[serde(default)]
-    pub(super) dialled_in: DialledHeader,
+    [OnlyForwards] dialled_in: DialledHeader => dialect.dialled_in,
     /// User part of the SBC's Contact: fixed text, `"{account}"`, or `"{number}"` for the number on
     /// the SBC's side of the call. Default: taken from `register`, else none.
-    pub(super) contact_user: Option<Spanned<String>>,
+    [OnlyForwards] contact_user: Option<Spanned<String>>,
     /// Host name in the SBC's Contact. Microsoft Teams identifies the customer by it
     /// ([trunks.md#interop-settings](platforms.md#several-customers-of-teams)). Default: the SBC's advertised host.
-    pub(super) contact_host: Option<Spanned<String>>,
+    [OnlyForwards] contact_host: Option<Spanned<String>>,
     /// The trunk group in the SBC's Contact (RFC 4904). Default: none.
-    pub(super) tgrp: Option<Spanned<String>>,
+    [OnlyForwards] tgrp: Option<Spanned<String>>,
     /// The domain or number in which `tgrp` is unique. Default: none.
-    pub(super) trunk_context: Option<Spanned<String>>,
+    [OnlyForwards] trunk_context: Option<Spanned<String>>,
     /// `true` adds `user=phone` to numbers in the Request-URI, From, To and Contact sent to this
     /// trunk; `false` removes it. Default: unchanged.
-    pub(super) user_phone: Option<bool>,
+    [OnlyForwards] user_phone: Option<bool> => dialect.user_phone,
     /// Adds the transport, such as `;transport=tls`, to the outbound Request-URI, even with
     /// `domain`. Default: `false`.
-    #[serde(default)]
-    pub(super) transport_param: bool,
+    [OnlyForwards] transport_param: bool => dialect.has_transport_param,
     /// `false` sends this trunk no re-INVITE or UPDATE, and disables its session timer. The SBC
     /// handles hold and transfers locally
     /// ([trunks.md#interop-settings](trunks.md#peers-that-take-no-re-invite)). Default: `true`.
-    pub(super) reinvite: Option<Spanned<bool>>,
+    [NoDialogs] reinvite: Option<Spanned<bool>>,
     /// Puts the trunk in the trust domain (RFC 3325). The SBC accepts P-Asserted-Identity,
     /// Diversion and History-Info only from trusted trunks, and passes them only to trusted trunks
     /// ([headers.md](headers.md)). Default: `false`.
-    #[serde(default)]
-    pub(super) trusted: bool,
+    [NoChanges] trusted: bool => trusted,
     /// On the `[registrar]` trunk: lets users call with any From, as a PBX does when it forwards a
     /// call. Otherwise the SBC rejects those calls with 403. See
     /// [phones.md](phones.md#pbxs-that-register). Default: `false`.
-    #[serde(default)]
-    pub(super) foreign_callers: bool,
+    [NoUsers] foreign_callers: bool,
     /// The rate deck, for groups with `order = "price"`.
-    pub(super) rates: Option<Spanned<Rates>>,
+    [Obeyed] rates: Option<Spanned<Rates>>,
     /// Codecs that its calls may use. Default: all.
-    #[serde(default)]
-    pub(super) codecs: Codecs,
+    [NoMedia] codecs: Codecs,
     /// Number translation for inbound requests. Normalise to E.164 here: lookups, scripts, routes
     /// and rates see the result.
-    #[serde(default)]
-    pub(super) translate_in: Vec<Translate>,
+    [Obeyed] translate_in: Vec<Translate>,
     /// Number translation for outbound requests, after the route's `strip` and `prepend`.
-    #[serde(default)]
-    pub(super) translate_out: Vec<Translate>,
+    [Obeyed] translate_out: Vec<Translate>,
     /// Media latching. `"off"`: trusts the SDP address, accepting any source port. `"auto"`: learns
     /// the source from packets, preferring the SDP address. `"force"`: learns only from packets
     /// (far-end NAT). See [media.md](media.md#latching). Default: `"auto"`.
-    #[serde(default)]
-    pub(super) latch: Latch,
+    [NoMedia] latch: Latch => latch,
     /// Media encryption: `"plain"`, `"sdes"`, `"dtls"`, `"optional"` or `"end-to-end"`. If unset,
     /// the SBC accepts what the trunk offers, and offers what the other leg uses. See
     /// [srtp.md](srtp.md). Default: not set.
-    pub(super) media_security: Option<MediaSecurity>,
+    [NoMedia] media_security: Option<MediaSecurity> => media_security,
     /// Enables ICE lite with `media-security = "sdes"`. With DTLS, ICE is always enabled. Default:
     /// `false`.
-    #[serde(default)]
-    pub(super) ice: bool,
+    [NoMedia] ice: bool => ice,
     /// For an ICE lite peer such as WhatsApp: the SBC sends the connectivity checks, and prefers to
     /// start the DTLS handshake. Default: `false`.
-    #[serde(default)]
-    pub(super) full_ice: bool,
+    [NoMedia] full_ice: bool => full_ice,
     /// Sends in-dialog requests to the source of the peer's last request instead of its Contact
     /// (far-end NAT). Default: `false`.
-    #[serde(default)]
-    pub(super) symmetric: bool,
+    [Obeyed] symmetric: bool => symmetric,
     /// Relays the trunk's 401 and 407 to the phone if `credentials` cannot answer them, and relays
     /// the phone's credentials to the trunk, except those for the SBC's own realm. With `false`,
     /// the phone receives 403. Default: `true` for a trunk of `[[registrar.upstream]]`, else
     /// `false`.
-    #[serde(default)]
-    pub(super) pass_challenges: Option<Spanned<bool>>,
+    [NoRequests] pass_challenges: Option<Spanned<bool>>,
     /// `"ipv4"` or `"ipv6"` for its media; `"auto"` follows its SDP or signalling address. Default:
     /// `"auto"`.
-    #[serde(default)]
-    pub(super) media_family: MediaFamily,
+    [NoMedia] media_family: MediaFamily,
     /// `"inactive"` sends this trunk `a=inactive` instead of `sendonly` or `recvonly`, as Microsoft
     /// Teams requires. Its users then hear no music on hold from the other leg. Default: `"pass"`.
-    #[serde(default)]
-    pub(super) hold: Hold,
+    [NoMedia] hold: Hold => hold,
     /// DTMF method: `"auto"` (from SDP), `"rfc4733"`, `"info"` or `"inband"`. Unless it is
     /// `"auto"`, the SBC converts DTMF ([audio.md](audio.md#dtmf)). Default: `"auto"`.
-    #[serde(default)]
-    pub(super) dtmf: DtmfMode,
+    [NoMedia] dtmf: DtmfMode => audio.dtmf,
     /// `"g711"` for a trunk without T.38: the SBC acts as gateway if the other leg requests T.38
     /// ([audio.md](audio.md#fax)). Default: `"pass"`.
-    #[serde(default)]
-    pub(super) fax: FaxMode,
+    [NoMedia] fax: FaxMode => audio.fax,
     /// Prompts (`[[sound]]`) played to inbound callers before a rejection, selected by status code
     /// or by `busy`, `declined`, `unavailable`, `unknown` and `other`:
     /// `{ unknown = "no-such-number" }`. Default: none.
-    #[serde(default)]
-    pub(super) announce: BTreeMap<String, Spanned<String>>,
+    [NoMedia] announce: BTreeMap<String, Spanned<String>>,
     /// Ringback tone (a `[[sound]]`) for callers from this trunk. Default: none.
-    pub(super) ringback: Option<Spanned<String>>,
+    [NoMedia] ringback: Option<Spanned<String>>,
     /// Music on hold (a `[[sound]]`) played to this trunk when the other leg holds. Default: none.
-    pub(super) hold_music: Option<Spanned<String>>,
+    [NoMedia] hold_music: Option<Spanned<String>>,
     /// In an answered call, sends the trunk a packet of silence if the SBC has sent it no RTP for
     /// this long; 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
-    pub(super) rtp_keepalive: Option<Spanned<Span>>,
+    [NoMedia] rtp_keepalive: Option<Spanned<Span>>,
     /// Generates RTCP for this trunk whenever the other leg sends none. With `false`, only during
     /// hold, transcoding and playback ([audio.md](audio.md#rtcp)). Default: `false`.
-    #[serde(default)]
-    pub(super) rtcp_reports: bool,
+    [NoMedia] rtcp_reports: bool => audio.needs_rtcp,
     /// Always includes `b=AS`, `b=RS` and `b=RR` for audio in SDP to this trunk
     /// ([media.md](media.md#bandwidth-in-sdp)). Default: `false`.
-    #[serde(default)]
-    pub(super) sdp_bandwidth: bool,
+    [NoMedia] sdp_bandwidth: bool => states_bandwidth,
     /// Emits an event if the mean MOS of audio from this trunk stays below this for a minute
     /// ([audio.md](audio.md#voice-quality-mos)). Default: `3.5`.
-    pub(super) min_mos: Option<Spanned<f64>>,
+    [NoMedia] min_mos: Option<Spanned<f64>>,
     /// Includes an SDP offer in every INVITE and re-INVITE to this trunk. If the other leg made
     /// none, the SBC offers G.711, plus G722, G729 and opus if either trunk's `codecs` lists them.
     /// Default: `false`.
-    #[serde(default)]
-    pub(super) early_offer: bool,
+    [NoMedia] early_offer: bool => early_offer,
     /// Callers from this trunk see [one early dialog](media.md#one-early-dialog) and one SDP
     /// answer, however many targets ring. Default: only on WebSocket, with
     /// `media-security = "dtls"`, and with `reinvite = false`.
-    pub(super) one_early_dialog: Option<bool>,
+    [NoDialogs] one_early_dialog: Option<bool> => one_early_dialog,
     /// REFER from this trunk: `"pass"` relays it; `"carry-out"` handles it locally, so the SBC
     /// calls the transfer target; `"refuse"` answers 403. See [trunks.md](trunks.md#transfers).
     /// Default: `"pass"`.
-    #[serde(default)]
-    pub(super) transfers: Transfers,
+    [NoDialogs] transfers: Transfers,
     /// `false` is the same as `transfers = "refuse"`. Default: `true`.
-    #[serde(default = "yes")]
-    pub(super) refer: bool,
+    [NoDialogs] refer: Option<bool>,
     /// Routes inbound OPTIONS that address a user. Otherwise the SBC answers every OPTIONS itself.
     /// Default: `false`.
-    #[serde(default)]
-    pub(super) route_options: bool,
+    [OnlyForwards] route_options: bool => route_options,
     /// Routes inbound unsolicited NOTIFY, such as MWI from older PBXs. Otherwise the SBC
     /// answers 481. Default: `false`.
-    #[serde(default)]
-    pub(super) unsolicited_notify: bool,
+    [OnlyForwards] unsolicited_notify: bool => unsolicited_notify,
     /// Offers reliable provisional responses (PRACK) to this trunk. Default: `true`.
-    #[serde(default = "yes")]
-    pub(super) rel100: bool,
+    [OnlyForwards] rel100: Option<bool> => rel100,
     /// Preconditions (RFC 3312) in outbound calls. `"pass"` relays the caller's; `"never"`
     /// completes them with the caller before calling the trunk; `"always"` adds them if the caller
     /// sent none ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
-    #[serde(default)]
-    pub(super) preconditions: PreconditionMode,
+    [NoMedia] preconditions: PreconditionMode => preconditions,
     /// `"gated"` offers P-Early-Media in outbound INVITEs. In the trunk's calls, the caller's early
     /// media passes only if a `trusted` callee authorises it
     /// ([headers.md](headers.md#p-early-media)). Default: `"pass"`.
-    #[serde(default)]
-    pub(super) early_media: EarlyMedia,
+    [NoMedia] early_media: EarlyMedia => early_media,
     /// Adds [P-Charging-Vector](headers.md#p-charging-vector) to INVITEs and INVITE responses sent
     /// to this trunk. Default: `false`.
-    #[serde(default)]
-    pub(super) charging_vector: bool,
+    [OnlyForwards] charging_vector: bool,
     /// With `charging-vector`: your network's name in `orig-ioi` and `term-ioi`. Default:
     /// `from-domain`, or the SBC's advertised host.
-    pub(super) ioi: Option<Spanned<String>>,
+    [OnlyForwards] ioi: Option<Spanned<String>>,
     /// With `charging-vector`: the name, of letters and digits, that the SBC adds to `transit-ioi` in calls
     /// from other networks. Default: none.
-    pub(super) transit_ioi: Option<Spanned<String>>,
+    [OnlyForwards] transit_ioi: Option<Spanned<String>>,
     /// A zone name. Media between trunks in the same zone bypasses the SBC
     /// ([media.md](media.md#direct-media)). Default: none.
-    pub(super) direct_media: Option<String>,
+    [NoMedia] direct_media: Option<String>,
     /// Media between two phones behind the same NAT bypasses the SBC. Default: `false`.
-    #[serde(default)]
-    pub(super) direct_media_behind_nat: bool,
+    [NoMedia] direct_media_behind_nat: bool => direct_media.is_for_one_nat,
     /// Requires credit from [`[prepaid]`](#prepaid) for the trunk's calls, forwards, transfers and
     /// SMS. Its REFER and 3xx are never relayed. Default: `false`.
-    #[serde(default)]
-    pub(super) prepaid: bool,
+    [NoDialogs] prepaid: bool => is_prepaid,
     /// Additional headers to pass between the legs.
-    #[serde(default)]
-    pub(super) headers: Headers,
+    [NoChanges] headers: Headers,
     /// Signs outbound INVITEs with STIR/SHAKEN (`[stir]`). Default: `false`.
-    #[serde(default)]
-    pub(super) signed: bool,
+    [NoChanges] signed: bool,
     /// The trunk of a [signing service](stir-shaken.md#signing-services) that signs outbound INVITEs.
     /// It implies `signed`. Default: none.
-    pub(super) signed_by: Option<Spanned<String>>,
+    [NoChanges] signed_by: Option<Spanned<String>> => signed_by,
     /// The STIR/SHAKEN attestation of calls from this trunk: `"A"`, the caller is a customer and
     /// may use its number; `"B"`, it is a customer; `"C"`, neither is known; `"auto"`, A for an
     /// [own number](screening.md#own-numbers) and otherwise B. Default: C, but unlike an explicit
     /// `"C"`, this does not let the signatures of an untrusted trunk cross.
-    pub(super) attestation: Option<Spanned<String>>,
+    [NoChanges] attestation: Option<Spanned<String>>,
     /// Further [own numbers](screening.md#own-numbers) and blocks of the trunk's callers, such as
     /// `"+4930555*"`. Default: `[]`.
-    #[serde(default)]
-    pub(super) callers: Vec<Spanned<String>>,
+    [NoChanges] callers: Vec<Spanned<String>>,
     /// The number that a screening rule with `then = "replace"` presents. Default: none.
-    pub(super) caller_id: Option<Spanned<String>>,
+    [NoChanges] caller_id: Option<Spanned<String>>,
     /// Non-SDP body types to pass: `"application/isup"`, `"application/*"`, `"*"`. Both trunks must
     /// list the type ([headers.md](headers.md)). Default: `"*"` if `trusted`, else none.
-    pub(super) bodies: Option<Vec<Spanned<Box<str>>>>,
+    [NoChanges] bodies: Option<Vec<Spanned<Box<str>>>>,
     /// 3xx from this trunk: `"follow"` calls those contacts that are configured destinations;
     /// `"pass"` relays the response; `"refuse"` treats it as a failure. Default: `"follow"`.
-    #[serde(default)]
-    pub(super) redirects: Redirects,
+    [OnlyForwards] redirects: Redirects => redirects,
     /// Headers that tell a `trusted` trunk who forwarded a call: `"diversion"`, `"history-info"` or
     /// `"both"`. Default: `"diversion"`.
-    #[serde(default)]
-    pub(super) diversions: Diversions,
+    [OnlyForwards] diversions: Diversions => diversions,
     /// Credentials for the trunk's digest challenges.
-    #[serde(default)]
-    pub(super) credentials: Vec<Credential>,
+    [NoRequests] credentials: Vec<Credential>,
     /// Outbound registrations with this trunk.
-    #[serde(default)]
-    pub(super) register: Vec<Spanned<Register>>,
+    [NoRequests] register: Vec<Spanned<Register>>,
     /// Conditions for failing over to the next hop.
-    #[serde(default)]
-    pub(super) failover: Failover,
+    [Obeyed] failover: Failover,
     /// Session timer of its calls.
-    #[serde(default)]
-    pub(super) session_timer: SessionTimer,
+    [NoDialogs] session_timer: SessionTimer,
     /// Records the trunk's calls: `"always"`; `"offered"`, on request of an application or a party;
     /// or `"required"`, which rejects or ends calls that cannot be recorded. See
     /// [recording.md](recording.md). Default: none.
-    pub(super) record: Option<Spanned<RecordMode>>,
+    [NoMedia] record: Option<Spanned<RecordMode>>,
     /// Recording destinations: `"file"` and recorder names. Default: all in `[recording]`.
-    #[serde(default)]
-    pub(super) record_to: Vec<Spanned<String>>,
+    [NoMedia] record_to: Vec<Spanned<String>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
-    pub(super) max_duration: Option<Span>,
+    [NoDialogs] max_duration: Option<Span> => max_duration,
     /// Both parties hear a short tone this long before `max-duration` ends their call. Default: none.
-    pub(super) max_duration_warning: Option<Span>,
+    [NoMedia] max_duration_warning: Option<Span> => max_duration_warning,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
-    pub(super) ring_timeout: Option<Span>,
+    [Obeyed] ring_timeout: Option<Span> => ring_timeout,
     /// Call quality alarms to suppress: any of `"calls-to"`, `"calls-from"`, `"asr"`, `"mos"`,
     /// `"no-audio"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
-    #[serde(default)]
-    pub(super) mute_alarms: Vec<CallCheck>,
+    [NoDialogs] mute_alarms: Vec<CallCheck>,
     /// Thresholds of the call quality alarms.
-    #[serde(default)]
-    pub(super) alarms: super::alarms::RawAlarms,
+    [NoDialogs] alarms: super::alarms::RawAlarms,
     /// Only in a trunk template: the [API scope](#classportal). Default: none.
-    pub(super) portal: Option<Spanned<super::portal::RawBounds>>,
+    [Obeyed] portal: Option<Spanned<super::portal::RawBounds>>,
 }
 
 impl Trunk {

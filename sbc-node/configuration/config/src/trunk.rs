@@ -9,7 +9,7 @@ use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::media::Latch;
 use sbc_contract::net::{Host, InterfaceId, Listener, Transport};
 use sbc_contract::routing::{
-    AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, PostDialLimit,
+    CodecPolicy, Credential, DirectMedia, FailoverPolicy, HeaderPolicy, Peer, PostDialLimit,
     ProbePolicy, RegisterConfig, SessionTimerMode, SessionTimerPolicy, Transfers, Translation,
     TrunkConfig, VectorPolicy,
 };
@@ -30,7 +30,7 @@ pub(super) fn convert(
     let one = |trunk: &Spanned<raw::Trunk>| {
         let trunk = trunk.get_ref();
         let mut config = one(cx, file, trunk, interfaces);
-        config.audio = super::audio::of_trunk(cx, file, trunk);
+        config.audio = super::audio::of_trunk(cx, file, trunk, &config.audio);
         if let Some(bot) = &trunk.bot {
             bot::complete(&mut config, bot.get_ref());
         } else if trunk.is_inside() {
@@ -117,8 +117,7 @@ fn one(
     // In a fleet, either the front or the cells reach its peers.
     let sender = parts.filter(|_| raw.through_front == super::fleet::is_front(file));
     let interface = parts.map_or(InterfaceId(0), |d| d.interface.id);
-    let text = |s: &Option<String>| s.as_deref().map(Arc::from);
-    TrunkConfig {
+    let mut config = TrunkConfig {
         realm: parts.map_or_else(|| "".into(), |d| d.interface.realm.clone()),
         mode: parts.map(|d| d.interface.mode).unwrap_or_default(),
         peers: match &users {
@@ -127,21 +126,14 @@ fn one(
             }
             None => raw.peers.iter().map(|p| peer(cx, p, raw, sender)).collect(),
         },
-        class: raw.class.as_ref().map(|class| class.get_ref().as_str().into()),
         users: users.is_some(),
         sources: raw.sources.iter().map(|s| s.get_ref().0).collect(),
         // The peer of the phones is their domain. If that is an address, it must not become a source.
         outbound_only: raw.outbound_only || users.is_some(),
-        cell: raw.cell.as_ref().map(|cell| cell.get_ref().as_str().into()),
-        through_front: raw.through_front,
-        enabled: raw.enabled,
         probe: probe(cx, raw).filter(|_| users.is_none()),
         limits: cx.limits(raw.max_calls, raw.max_cps.as_ref()),
-        domain: text(&raw.domain),
-        from_domain: text(&raw.from_domain),
         dialect: dialect::convert(cx, raw),
         takes_reinvites: dialect::takes_reinvites(cx, file, raw),
-        trusted: raw.trusted,
         foreign_callers: foreign_callers(cx, raw, users.is_some()),
         deck: raw.rates.as_ref().and_then(|rates| decks::convert(cx, rates)),
         codecs: CodecPolicy {
@@ -149,57 +141,36 @@ fn one(
             deny: raw.codecs.deny.clone(),
             prefer: raw.codecs.prefer.clone(),
         },
-        audio: AudioPolicy::default(),
         translate_in: raw.translate_in.iter().map(|t| translation(cx, t)).collect(),
         translate_out: raw.translate_out.iter().map(|t| translation(cx, t)).collect(),
-        latch: raw.latch,
-        media_security: raw.media_security,
-        ice: raw.ice,
-        full_ice: raw.full_ice,
-        symmetric: raw.symmetric,
         media_ipv6: match raw.media_family {
             raw::MediaFamily::Auto => None,
             raw::MediaFamily::Ipv4 => Some(false),
             raw::MediaFamily::Ipv6 => Some(true),
         },
-        transfers: if raw.refer { raw.transfers } else { Transfers::Refuse },
-        hold: raw.hold,
-        early_offer: raw.early_offer,
-        one_early_dialog: raw.one_early_dialog,
-        route_options: raw.route_options,
-        unsolicited_notify: raw.unsolicited_notify,
-        rel100: raw.rel100,
-        preconditions: raw.preconditions,
-        early_media: raw.early_media,
+        transfers: if raw.refer == Some(false) { Transfers::Refuse } else { raw.transfers },
         charging_vector: charging_vector(cx, raw),
-        states_bandwidth: raw.sdp_bandwidth,
-        max_kbps: raw.max_kbps,
-        is_prepaid: raw.prepaid,
         reports_failed_texts: raw.xmpp.is_some(),
-        direct_media: sbc_contract::routing::DirectMedia {
-            zone: text(&raw.direct_media).filter(|zone| !zone.is_empty()),
-            is_for_one_nat: raw.direct_media_behind_nat,
+        direct_media: DirectMedia {
+            zone: raw.direct_media.as_deref().filter(|zone| !zone.is_empty()).map(Arc::from),
+            ..DirectMedia::default()
         },
         headers: headers(cx, &raw.headers),
         signed: raw.signed || raw.signed_by.is_some(),
-        signed_by: raw.signed_by.as_ref().map(|name| name.get_ref().as_str().into()),
         callers: super::screen::own_numbers(cx, &raw.callers),
         caller_id: raw.caller_id.as_ref().and_then(|number| super::screen::caller_id(cx, number)),
         attestation: attestation(cx, raw.attestation.as_ref()),
         expects_signatures: raw.attestation.as_ref().is_some_and(|level| level.get_ref() == "C")
             || super::stir::verifies(file, raw.name.get_ref()),
         bodies: bodies(cx, raw.bodies.as_deref()),
-        redirects: raw.redirects,
-        diversions: raw.diversions,
         credentials: credentials(cx, &raw.credentials),
         register: raw.register.iter().map(|r| register(cx, r, raw)).collect(),
         failover: failover(cx, &raw.failover),
         session_timer: session_timer(cx, &raw.session_timer),
-        max_duration: raw.max_duration.map(|s| s.0),
-        max_duration_warning: raw.max_duration_warning.map(|s| s.0),
-        ring_timeout: raw.ring_timeout.map(|s| s.0),
         ..TrunkConfig::new(raw.name.get_ref(), interface)
-    }
+    };
+    raw.copy_plain_keys(&mut config);
+    config
 }
 
 fn charging_vector(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<VectorPolicy> {

@@ -1,6 +1,7 @@
 //! The keys and sections that a proxy cannot obey, each with the cause.
 //!
-//! Trunks and routes list the keys that it does obey, so a new key is refused until somebody adds it.
+//! Each key of a trunk says in `raw_trunk.rs` whether a proxy obeys it. For routes this file lists the
+//! obeyed keys, so a new key is refused until somebody adds it.
 
 use std::ops::Range;
 
@@ -14,10 +15,8 @@ use super::entries;
 use crate::convert::Context;
 use crate::raw;
 use crate::schema::form::items;
+use crate::trunk_keys::InProxy;
 
-const OF_TRUNKS: &str = "name class portal interface peers sources outbound-only transport tls-names \
-    tls-wildcards tls-certificate enabled probe allow-countries deny-countries max-cps rates translate-in \
-    translate-out failover ring-timeout domain symmetric";
 const OF_ROUTES: &str = "name source realm methods events ruri ruri-regex from from-regex to to-regex domain \
     from-domain hours days target prefixes bare-numbers numbers reject strip prepend proxy";
 
@@ -27,30 +26,11 @@ const NO_USERS: &str = "a proxy has no users of its own, and passes REGISTER on"
 const NO_SERVICES: &str = "a proxy asks no script, lookup or application";
 const NO_REQUESTS: &str = "a proxy sends no requests of its own, and passes challenges on";
 const NO_CHANGES: &str = "a proxy changes headers and bodies only by rules that name its trunks";
-/// The cause for any key that [`CAUSES`] lacks.
+/// The cause for a key that has no other.
 const ONLY_FORWARDS: &str = "a proxy forwards messages as they are";
 
-/// The keys of trunks and routes, by the cause of their refusal.
-const CAUSES: [(&str, &str); 6] = [
-    (
-        NO_DIALOGS,
-        "max-calls max-duration session-timer prepaid transfers refer reinvite one-early-dialog alarms \
-         mute-alarms",
-    ),
-    (
-        NO_MEDIA,
-        "codecs latch media-security ice full-ice media-family hold dtmf fax announce ringback hold-music \
-         rtp-keepalive rtcp-reports sdp-bandwidth min-mos early-offer preconditions early-media direct-media \
-         direct-media-behind-nat max-kbps record record-to",
-    ),
-    (NO_USERS, "user tenant for-users foreign-callers"),
-    (NO_SERVICES, "control"),
-    (NO_REQUESTS, "credentials register pass-challenges"),
-    (
-        NO_CHANGES,
-        "headers bodies signed signed-by attestation callers caller-id from-domain from-user trusted",
-    ),
-];
+/// The keys that only routes have, by the cause of their refusal.
+const CAUSES: [(&str, &str); 2] = [(NO_USERS, "user tenant for-users"), (NO_SERVICES, "control")];
 
 /// The sections that only a B2BUA uses, by cause.
 const SECTIONS: [(&str, &str); 5] = [
@@ -89,16 +69,32 @@ fn cause(causes: &[(&'static str, &str)], key: &str) -> Option<&'static str> {
     causes.iter().find(|(_, keys)| is_among(keys, key)).map(|(cause, _)| *cause)
 }
 
-/// The keys of an entry that are not `obeyed`, each with its place and a phrase about it.
-fn others(entry: &DeTable<'_>, obeyed: &str) -> Vec<(Range<usize>, String)> {
+/// The cause for which a proxy refuses a key. A key that trunks have too has the same cause in a route.
+fn cause_of_key(key: &str) -> &'static str {
+    match raw::Trunk::in_proxy(key) {
+        Some(InProxy::NoDialogs) => NO_DIALOGS,
+        Some(InProxy::NoMedia) => NO_MEDIA,
+        Some(InProxy::NoUsers) => NO_USERS,
+        Some(InProxy::NoRequests) => NO_REQUESTS,
+        Some(InProxy::NoChanges) => NO_CHANGES,
+        Some(InProxy::OnlyForwards | InProxy::Obeyed) => ONLY_FORWARDS,
+        None => cause(&CAUSES, key).unwrap_or(ONLY_FORWARDS),
+    }
+}
+
+fn trunk_obeys(key: &str) -> bool {
+    raw::Trunk::in_proxy(key) == Some(InProxy::Obeyed)
+}
+
+/// The keys of an entry that are not obeyed, each with its place and a phrase about it.
+fn others(entry: &DeTable<'_>, is_obeyed: fn(&str) -> bool) -> Vec<(Range<usize>, String)> {
     // A platform stands for many further keys.
     let has_platform = entry.contains_key("platform");
     let mut found = Vec::new();
     for (key, _) in entry {
         let name: &str = key.get_ref();
-        if !is_among(obeyed, name) && (!has_platform || name == "platform") {
-            let cause = cause(&CAUSES, name).unwrap_or(ONLY_FORWARDS);
-            found.push((key.span(), format!("{name}: {cause}")));
+        if !is_obeyed(name) && (!has_platform || name == "platform") {
+            found.push((key.span(), format!("{name}: {}", cause_of_key(name))));
         }
     }
     found
@@ -135,13 +131,13 @@ pub(super) fn check_trunks(
 ) {
     let names = file.class.iter().map(|class| class.get_ref().name.get_ref());
     let of_classes: HashMap<_, _> =
-        names.zip(entries(document, "class").map(|class| others(class, OF_TRUNKS))).collect();
+        names.zip(entries(document, "class").map(|class| others(class, trunk_obeys))).collect();
     for (raw, entry) in file.trunk.iter().map(Spanned::get_ref).zip(entries(document, "trunk")) {
         let name = raw.name.get_ref();
         if !trunks.contains(name.as_str()) {
             continue;
         }
-        for (span, phrase) in others(entry, OF_TRUNKS) {
+        for (span, phrase) in others(entry, trunk_obeys) {
             cx.dependent(span, format!("trunk \"{name}\" cannot have {phrase}"));
         }
         if let Some(class) = &raw.class {
@@ -161,7 +157,7 @@ pub(super) fn check_trunks(
 
 /// Checks the keys of a route that only the proxy uses.
 pub(super) fn check_route(cx: &mut Context<'_>, name: &str, entry: &DeTable<'_>) {
-    for (span, phrase) in others(entry, OF_ROUTES) {
+    for (span, phrase) in others(entry, |key| is_among(OF_ROUTES, key)) {
         cx.dependent(span, format!("route \"{name}\" cannot have {phrase}"));
     }
 }
@@ -247,10 +243,9 @@ mod tests {
     fn the_lists_name_only_keys_that_exist() {
         let has = |path: &str| path.split('.').try_fold(Form::file(), Form::key).is_some();
         let of = |section: &str, key: &str| has(&format!("{section}.{key}"));
-        assert_eq!(OF_TRUNKS.split(' ').find(|key| !of("trunk", key)), None);
         assert_eq!(OF_ROUTES.split(' ').find(|key| !of("route", key)), None);
         let mut refused = CAUSES.iter().flat_map(|(_, keys)| keys.split(' '));
-        assert_eq!(refused.find(|key| !of("trunk", key) && !of("route", key)), None);
+        assert_eq!(refused.find(|key| !of("route", key)), None);
         let sections = SECTIONS.iter().flat_map(|(_, keys)| keys.split(' '));
         assert_eq!(
             sections

@@ -75,135 +75,158 @@ pub struct Source {
     pub port: Option<u16>,
 }
 
-/// The configuration of a trunk.
-#[derive(Clone, Debug)]
-pub struct TrunkConfig {
-    pub name: Arc<str>,
-    /// A name by which routes take the calls of many trunks.
-    pub class: Option<Arc<str>>,
-    pub interface: InterfaceId,
-    /// OPTIONS for a user is routed like a call instead of being answered by the SBC.
-    pub route_options: bool,
-    /// NOTIFY without a subscription is routed like a MESSAGE (MWI of old PBXs).
-    pub unsolicited_notify: bool,
-    /// Realm of the interface, for route matches.
-    pub realm: Arc<str>,
-    /// Mode of the interface.
-    pub mode: Mode,
-    /// Empty for a trunk that only calls the SBC.
-    pub peers: Vec<Peer>,
-    /// The trunk represents the phones of the registrar: calls go to the contacts of the called
-    /// user. Its only peer is the served domain, which is never resolved.
-    pub users: bool,
-    /// If empty, the addresses of the peers are the sources. [`super::Routing::learn`] sets those
-    /// of peers with a domain name.
-    pub sources: Vec<Source>,
-    /// The trunk has no sources, not even its peers.
-    pub outbound_only: bool,
-    /// The tenant that the trunk's bot belongs to. The bot reaches users as a phone of that tenant does.
-    pub bot_tenant: Option<Box<str>>,
-    /// The cell of a fleet that has all its calls.
-    pub cell: Option<Arc<str>>,
-    /// New requests to it leave through the front of the fleet.
-    pub through_front: bool,
-    /// Initial state; `sbcctl trunks disable` changes the current one.
-    pub enabled: bool,
-    pub probe: Option<ProbePolicy>,
-    pub limits: CallLimits,
-    /// The limit for the media of all its calls, in each direction.
-    pub max_kbps: Option<u32>,
-    /// Host of R-URI and To in requests to the trunk; `None` for the peer's host.
-    pub domain: Option<Arc<str>>,
-    /// Host of From and identity headers in requests to the trunk; `None` for the SBC's advertised
-    /// one.
-    pub from_domain: Option<Arc<str>>,
-    pub dialect: Dialect,
-    /// `false`: the peer gets no re-INVITE and no UPDATE, so the SBC absorbs every change of the call.
-    pub takes_reinvites: bool,
-    /// The trunk is inside the trust domain (RFC 3325): the SBC accepts identity, Diversion and
-    /// History-Info headers from it and sends them to it. Untrusted trunks neither set nor get
-    /// them.
-    pub trusted: bool,
-    /// Registered users may call with any From, as a PBX does that forwards calls.
-    pub foreign_callers: bool,
-    /// The prices of calls to the trunk.
-    pub deck: Option<Arc<Deck>>,
-    pub codecs: CodecPolicy,
-    pub audio: AudioPolicy,
-    pub translate_in: Vec<Translation>,
-    pub translate_out: Vec<Translation>,
-    pub latch: Latch,
-    /// `None` takes what the trunk offers, and offers it what the other side of the call uses.
-    pub media_security: Option<MediaSecurity>,
-    /// Whether ICE is used with SDES-SRTP, in offers and answers. DTLS-SRTP always offers ICE.
-    pub ice: bool,
-    /// We send connectivity checks, whatever the interface says, and begin DTLS with a lite agent.
-    pub full_ice: bool,
-    /// The peer is behind NAT: requests inside a dialog go to the source of its last request, not
-    /// to its Contact.
-    pub symmetric: bool,
-    /// Whether media uses IPv6; `None` follows the SDP of the trunk or its signalling address.
-    pub media_ipv6: Option<bool>,
-    pub transfers: Transfers,
-    pub hold: Hold,
-    /// Every INVITE to the trunk has an offer. The SBC makes one if the other side has made none.
-    pub early_offer: bool,
-    /// Whether its callers get all responses in one dialog. `None`: only browsers do.
-    pub one_early_dialog: Option<bool>,
-    /// Reliable provisional responses (RFC 3262) are offered to the trunk.
-    pub rel100: bool,
-    pub preconditions: PreconditionMode,
-    pub early_media: EarlyMedia,
-    /// `None` unless the SBC writes P-Charging-Vector for the trunk.
-    pub charging_vector: Option<VectorPolicy>,
-    /// Each audio stream in our SDP has `b=AS`, `b=RS` and `b=RR`.
-    pub states_bandwidth: bool,
-    pub direct_media: DirectMedia,
-    /// Its calls need credit, also those that it forwards or transfers.
-    pub is_prepaid: bool,
-    /// Its gateway tells the sender of a text about a failure. The SMS gateway cannot, because it has
-    /// confirmed the text to the centre already.
-    pub reports_failed_texts: bool,
-    pub headers: HeaderPolicy,
-    /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
-    pub signed: bool,
-    /// The trunk of the service that signs these INVITEs in place of our key.
-    pub signed_by: Option<Arc<str>>,
-    /// The attestation level in the PASSporTs for callers of this trunk.
-    pub attestation: AttestationPolicy,
-    /// The operator expects other providers' signatures here: it has set attestation C, or verifies them.
-    pub expects_signatures: bool,
-    /// The numbers that its callers own, besides those that the table of numbers gives it.
-    pub callers: Option<Arc<NumberSet>>,
-    /// The number that a screening rule presents in place of a caller's.
-    pub caller_id: Option<Arc<str>>,
-    /// Types of bodies other than SDP that may cross; `None` for all if the trunk is trusted,
-    /// otherwise for none.
-    pub bodies: Option<Vec<Box<str>>>,
-    /// Reaction to a 3xx response of the trunk to an INVITE.
-    pub redirects: Redirects,
-    pub diversions: Diversions,
-    /// Credentials for 401 and 407 challenges, each for its realm only.
-    pub credentials: Vec<Credential>,
-    /// The SBC's own realms, if challenges are relayed. Challenges of the trunk that `credentials`
-    /// do not answer then go to the phones, and the phones' credentials go to the trunk, except
-    /// those for these realms. `None` turns such challenges into 403.
-    pub pass_challenges: Option<Arc<[Box<str>]>>,
-    /// Set if phones register with its peers through the SBC.
-    pub core: Option<Arc<CoreRegistrar>>,
-    /// Addresses of record that the SBC registers with the trunk.
-    pub register: Vec<RegisterConfig>,
-    pub failover: FailoverPolicy,
-    pub session_timer: SessionTimerPolicy,
-    /// `None` if the trunk does not ask for its calls to be recorded.
-    pub record: Option<RecordPolicy>,
-    /// Maximum duration of a call; then both sides get a BYE.
-    pub max_duration: Option<Duration>,
-    /// The time before the maximum duration at which both sides hear [`TrunkConfig::WARNING_TONE`].
-    pub max_duration_warning: Option<Duration>,
-    /// Maximum time that an INVITE to the trunk may ring. Then it is cancelled, and the call fails
-    /// over or ends.
-    pub ring_timeout: Option<Duration>,
+/// Declares a struct together with its `Default`. A field such as `pub enabled: bool = true` has
+/// that default; a field without `=` has the default of its type.
+macro_rules! with_defaults {
+    ($(#[$meta:meta])* pub struct $name:ident {
+        $($(#[$doc:meta])* pub $field:ident: $type:ty $(= $default:expr)?,)*
+    }) => {
+        $(#[$meta])*
+        pub struct $name {
+            $($(#[$doc])* pub $field: $type,)*
+        }
+
+        impl Default for $name {
+            fn default() -> $name {
+                $name { $($field: with_defaults!(@value $($default)?),)* }
+            }
+        }
+    };
+    (@value) => { Default::default() };
+    (@value $default:expr) => { $default };
+}
+
+with_defaults! {
+    /// The configuration of a trunk.
+    #[derive(Clone, Debug)]
+    pub struct TrunkConfig {
+        pub name: Arc<str>,
+        /// A name by which routes take the calls of many trunks.
+        pub class: Option<Arc<str>>,
+        pub interface: InterfaceId = InterfaceId(0),
+        /// OPTIONS for a user is routed like a call instead of being answered by the SBC.
+        pub route_options: bool,
+        /// NOTIFY without a subscription is routed like a MESSAGE (MWI of old PBXs).
+        pub unsolicited_notify: bool,
+        /// Realm of the interface, for route matches.
+        pub realm: Arc<str>,
+        /// Mode of the interface.
+        pub mode: Mode,
+        /// Empty for a trunk that only calls the SBC.
+        pub peers: Vec<Peer>,
+        /// The trunk represents the phones of the registrar: calls go to the contacts of the called
+        /// user. Its only peer is the served domain, which is never resolved.
+        pub users: bool,
+        /// If empty, the addresses of the peers are the sources. [`super::Routing::learn`] sets those
+        /// of peers with a domain name.
+        pub sources: Vec<Source>,
+        /// The trunk has no sources, not even its peers.
+        pub outbound_only: bool,
+        /// The tenant that the trunk's bot belongs to. The bot reaches users as a phone of that tenant does.
+        pub bot_tenant: Option<Box<str>>,
+        /// The cell of a fleet that has all its calls.
+        pub cell: Option<Arc<str>>,
+        /// New requests to it leave through the front of the fleet.
+        pub through_front: bool,
+        /// Initial state; `sbcctl trunks disable` changes the current one.
+        pub enabled: bool = true,
+        pub probe: Option<ProbePolicy>,
+        pub limits: CallLimits,
+        /// The limit for the media of all its calls, in each direction.
+        pub max_kbps: Option<u32>,
+        /// Host of R-URI and To in requests to the trunk; `None` for the peer's host.
+        pub domain: Option<Arc<str>>,
+        /// Host of From and identity headers in requests to the trunk; `None` for the SBC's advertised
+        /// one.
+        pub from_domain: Option<Arc<str>>,
+        pub dialect: Dialect,
+        /// `false`: the peer gets no re-INVITE and no UPDATE, so the SBC absorbs every change of the call.
+        pub takes_reinvites: bool = true,
+        /// The trunk is inside the trust domain (RFC 3325): the SBC accepts identity, Diversion and
+        /// History-Info headers from it and sends them to it. Untrusted trunks neither set nor get
+        /// them.
+        pub trusted: bool,
+        /// Registered users may call with any From, as a PBX does that forwards calls.
+        pub foreign_callers: bool,
+        /// The prices of calls to the trunk.
+        pub deck: Option<Arc<Deck>>,
+        pub codecs: CodecPolicy,
+        pub audio: AudioPolicy,
+        pub translate_in: Vec<Translation>,
+        pub translate_out: Vec<Translation>,
+        pub latch: Latch,
+        /// `None` takes what the trunk offers, and offers it what the other side of the call uses.
+        pub media_security: Option<MediaSecurity>,
+        /// Whether ICE is used with SDES-SRTP, in offers and answers. DTLS-SRTP always offers ICE.
+        pub ice: bool,
+        /// We send connectivity checks, whatever the interface says, and begin DTLS with a lite agent.
+        pub full_ice: bool,
+        /// The peer is behind NAT: requests inside a dialog go to the source of its last request, not
+        /// to its Contact.
+        pub symmetric: bool,
+        /// Whether media uses IPv6; `None` follows the SDP of the trunk or its signalling address.
+        pub media_ipv6: Option<bool>,
+        pub transfers: Transfers,
+        pub hold: Hold,
+        /// Every INVITE to the trunk has an offer. The SBC makes one if the other side has made none.
+        pub early_offer: bool,
+        /// Whether its callers get all responses in one dialog. `None`: only browsers do.
+        pub one_early_dialog: Option<bool>,
+        /// Reliable provisional responses (RFC 3262) are offered to the trunk.
+        pub rel100: bool = true,
+        pub preconditions: PreconditionMode,
+        pub early_media: EarlyMedia,
+        /// `None` unless the SBC writes P-Charging-Vector for the trunk.
+        pub charging_vector: Option<VectorPolicy>,
+        /// Each audio stream in our SDP has `b=AS`, `b=RS` and `b=RR`.
+        pub states_bandwidth: bool,
+        pub direct_media: DirectMedia,
+        /// Its calls need credit, also those that it forwards or transfers.
+        pub is_prepaid: bool,
+        /// Its gateway tells the sender of a text about a failure. The SMS gateway cannot, because it has
+        /// confirmed the text to the centre already.
+        pub reports_failed_texts: bool,
+        pub headers: HeaderPolicy,
+        /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
+        pub signed: bool,
+        /// The trunk of the service that signs these INVITEs in place of our key.
+        pub signed_by: Option<Arc<str>>,
+        /// The attestation level in the PASSporTs for callers of this trunk.
+        pub attestation: AttestationPolicy = AttestationPolicy::GATEWAY,
+        /// The operator expects other providers' signatures here: it has set attestation C, or verifies them.
+        pub expects_signatures: bool,
+        /// The numbers that its callers own, besides those that the table of numbers gives it.
+        pub callers: Option<Arc<NumberSet>>,
+        /// The number that a screening rule presents in place of a caller's.
+        pub caller_id: Option<Arc<str>>,
+        /// Types of bodies other than SDP that may cross; `None` for all if the trunk is trusted,
+        /// otherwise for none.
+        pub bodies: Option<Vec<Box<str>>>,
+        /// Reaction to a 3xx response of the trunk to an INVITE.
+        pub redirects: Redirects,
+        pub diversions: Diversions,
+        /// Credentials for 401 and 407 challenges, each for its realm only.
+        pub credentials: Vec<Credential>,
+        /// The SBC's own realms, if challenges are relayed. Challenges of the trunk that `credentials`
+        /// do not answer then go to the phones, and the phones' credentials go to the trunk, except
+        /// those for these realms. `None` turns such challenges into 403.
+        pub pass_challenges: Option<Arc<[Box<str>]>>,
+        /// Set if phones register with its peers through the SBC.
+        pub core: Option<Arc<CoreRegistrar>>,
+        /// Addresses of record that the SBC registers with the trunk.
+        pub register: Vec<RegisterConfig>,
+        pub failover: FailoverPolicy,
+        pub session_timer: SessionTimerPolicy,
+        /// `None` if the trunk does not ask for its calls to be recorded.
+        pub record: Option<RecordPolicy>,
+        /// Maximum duration of a call; then both sides get a BYE.
+        pub max_duration: Option<Duration>,
+        /// The time before the maximum duration at which both sides hear [`TrunkConfig::WARNING_TONE`].
+        pub max_duration_warning: Option<Duration>,
+        /// Maximum time that an INVITE to the trunk may ring. Then it is cancelled, and the call fails
+        /// over or ends.
+        pub ring_timeout: Option<Duration>,
+    }
 }
 
 impl TrunkConfig {
@@ -215,79 +238,9 @@ impl TrunkConfig {
 
     /// A trunk with the defaults of `docs/reference/configuration.md`.
     pub fn new(name: &str, interface: InterfaceId) -> TrunkConfig {
-        TrunkConfig {
-            name: name.into(),
-            class: None,
-            interface,
-            realm: "".into(),
-            mode: Mode::B2bua,
-            peers: Vec::new(),
-            users: false,
-            sources: Vec::new(),
-            outbound_only: false,
-            bot_tenant: None,
-            cell: None,
-            through_front: false,
-            enabled: true,
-            probe: None,
-            limits: CallLimits::default(),
-            max_kbps: None,
-            domain: None,
-            from_domain: None,
-            dialect: Dialect::default(),
-            takes_reinvites: true,
-            trusted: false,
-            foreign_callers: false,
-            deck: None,
-            codecs: CodecPolicy::default(),
-            audio: AudioPolicy::default(),
-            translate_in: Vec::new(),
-            translate_out: Vec::new(),
-            latch: Latch::Auto,
-            media_security: None,
-            ice: false,
-            full_ice: false,
-            symmetric: false,
-            media_ipv6: None,
-            transfers: Transfers::default(),
-            hold: Hold::default(),
-            early_offer: false,
-            one_early_dialog: None,
-            route_options: false,
-            unsolicited_notify: false,
-            rel100: true,
-            preconditions: PreconditionMode::default(),
-            early_media: EarlyMedia::default(),
-            charging_vector: None,
-            states_bandwidth: false,
-            direct_media: DirectMedia::default(),
-            is_prepaid: false,
-            reports_failed_texts: false,
-            headers: HeaderPolicy::default(),
-            signed: false,
-            signed_by: None,
-            attestation: AttestationPolicy::GATEWAY,
-            expects_signatures: false,
-            callers: None,
-            caller_id: None,
-            bodies: None,
-            redirects: Redirects::default(),
-            diversions: Diversions::default(),
-            credentials: Vec::new(),
-            pass_challenges: None,
-            core: None,
-            register: Vec::new(),
-            failover: FailoverPolicy::default(),
-            session_timer: SessionTimerPolicy::default(),
-            record: None,
-            max_duration: None,
-            max_duration_warning: None,
-            ring_timeout: None,
-        }
+        TrunkConfig { name: name.into(), interface, ..TrunkConfig::default() }
     }
-}
 
-impl TrunkConfig {
     /// The configured sources, or the addresses of literal peers if none are configured.
     pub fn effective_sources(&self) -> Vec<Source> {
         if !self.sources.is_empty() || self.outbound_only {
