@@ -104,6 +104,9 @@ def routes(text):
     for path, handlers in re.findall(r'\.route\(\s*"(/v1/[^"]*|/metrics|/healthz|/readyz)",\s*(.*)', text):
         for method in re.findall(r"\b(get|post|put|patch|delete)\(", handlers):
             yield f"{method.upper()} {re.sub(r'{[^}]*}', '*', path)}"
+    if "fn endpoints(" in text:
+        for request in re.findall(r'"([A-Z]+ /v1/[^"]*)"', text):
+            yield re.sub(r"{[^}]*}", "*", request)
 
 
 def write(folder, name, lines):

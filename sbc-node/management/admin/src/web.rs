@@ -1,7 +1,8 @@
 //! The HTTP form of the API. It only translates: the handlers of the gRPC services do the work.
 //!
 //! `applications.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
-//! tokens, and `openapi/` describes them. Each request passes `scope.rs`, which checks its token, and `audit.rs`.
+//! tokens. Each is declared once, as `operation.rs` shows, for the router and for the description in `openapi/`.
+//! Each request passes `scope.rs`, which checks its token, and `audit.rs`.
 //! A handler then has only a [`Login`], so it reaches the node by the `gate` of a method, or as an operator.
 //! `grpc.rs` serves gRPC to the tokens of tenants, and `twilio.rs` the Calls resource to bots.
 
@@ -11,6 +12,7 @@ mod conditions;
 mod fault;
 mod grpc;
 mod openapi;
+mod operation;
 mod provisioning;
 mod scope;
 mod twilio;
@@ -72,11 +74,11 @@ pub fn start(
 }
 
 fn router(context: &Arc<Context>) -> Router {
-    let own = Router::new()
-        .merge(applications::routes())
-        .merge(provisioning::routes())
-        .merge(users::routes())
-        .merge(versions::routes())
+    let mut own = Router::new();
+    for endpoint in openapi::all_endpoints() {
+        own = own.route(&endpoint.operation.path, endpoint.route);
+    }
+    let own = own
         // The audit layer reads each body, within the limit of its request.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(Arc::clone(context), admit))

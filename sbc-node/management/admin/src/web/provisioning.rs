@@ -3,8 +3,7 @@
 use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
@@ -15,30 +14,157 @@ use serde_json::{Map, Value, json};
 use super::audit::Subject;
 use super::conditions::{ChangeQuery, Conditions, etag, switch};
 use super::fault::{Fault, malformed, read, read_bulk, read_object};
+use super::operation::{Endpoint, Operation, VERSION, list, object, reference, string, whole};
 use crate::provisioning as service;
 use crate::provisioning::ProvisionError;
 use crate::tenant::Login;
 
 const PAGE_ROWS: u32 = 1_000;
-pub(super) const PAGE_ROWS_MAX: u32 = 10_000;
+const PAGE_ROWS_MAX: u32 = 10_000;
 
-pub(super) fn routes() -> Router {
+pub(super) fn endpoints() -> Vec<Endpoint> {
     use Provisionable::{BlockedCaller, Group, Number, Trunk};
-    let of =
-        |kind: Provisionable, route: MethodRouter| -> MethodRouter { route.layer(Extension(kind)) };
-    Router::new()
-        .route("/v1/trunks", of(Trunk, get(entries)))
-        .route("/v1/trunks/{name}", of(Trunk, get(entry).put(change).delete(change)))
-        .route("/v1/groups", of(Group, get(entries)))
-        .route("/v1/groups/{name}", of(Group, get(entry).put(change).delete(change)))
-        .route("/v1/numbers", get(numbers).post(import_numbers))
-        .route("/v1/numbers/{number}", of(Number, get(number).put(change).delete(change)))
-        .route("/v1/blocked-callers", get(callers).post(import_callers))
-        .route(
-            "/v1/blocked-callers/{number}",
-            of(BlockedCaller, get(caller).put(change).delete(change)),
-        )
-        .route("/v1/changes", post(changes))
+    vec![
+        list_all(Trunk, "GET /v1/trunks").handler(entries),
+        get_one(Trunk, "GET /v1/trunks/{name}").etag(VERSION).handler(entry),
+        put_one(Trunk, "PUT /v1/trunks/{name}").etag(VERSION).handler(change),
+        delete_one(Trunk, "DELETE /v1/trunks/{name}").etag(VERSION).handler(change),
+        list_all(Group, "GET /v1/groups").handler(entries),
+        get_one(Group, "GET /v1/groups/{name}").etag(VERSION).handler(entry),
+        put_one(Group, "PUT /v1/groups/{name}").etag(VERSION).handler(change),
+        delete_one(Group, "DELETE /v1/groups/{name}").etag(VERSION).handler(change),
+        pages("listNumbers", "GET /v1/numbers", "numbers", "ProvisionedNumber")
+            .query("to", string(), "Only the numbers of this trunk or group.")
+            .handler(numbers),
+        import("importNumbers", "POST /v1/numbers", "numbers", "Assignment")
+            .handler(import_numbers),
+        get_one(Number, "GET /v1/numbers/{number}").handler(number),
+        put_one(Number, "PUT /v1/numbers/{number}").handler(change),
+        delete_one(Number, "DELETE /v1/numbers/{number}").handler(change),
+        pages("listBlockedCallers", "GET /v1/blocked-callers", "callers", "BlockedCaller")
+            .handler(callers),
+        import("importBlockedCallers", "POST /v1/blocked-callers", "callers", "Blocking")
+            .handler(import_callers),
+        get_one(BlockedCaller, "GET /v1/blocked-callers/{number}").handler(caller),
+        put_one(BlockedCaller, "PUT /v1/blocked-callers/{number}").handler(change),
+        delete_one(BlockedCaller, "DELETE /v1/blocked-callers/{number}").handler(change),
+        change_many("POST /v1/changes").handler(changes),
+    ]
+}
+
+pub(super) fn name_schema() -> Value {
+    json!({ "type": "string", "pattern": "^[A-Za-z0-9._-]{1,64}$", "examples": ["acme"] })
+}
+
+fn number_schema() -> Value {
+    json!({ "type": "string", "pattern": "[0-9]", "examples": ["+49305550100"] })
+}
+
+/// The name of a kind in the ids of operations.
+fn noun(kind: Provisionable) -> &'static str {
+    match kind {
+        Provisionable::Trunk => "Trunk",
+        Provisionable::Group => "Group",
+        Provisionable::Number => "Number",
+        Provisionable::BlockedCaller => "BlockedCaller",
+    }
+}
+
+/// A request for one trunk, group or row, with the parameter of its path.
+fn of_one(verb: &str, kind: Provisionable, request: &str, summary: &str) -> Operation {
+    let (name, schema, text) = match kind {
+        Provisionable::Trunk | Provisionable::Group => ("name", name_schema(), "Its name."),
+        Provisionable::Number => {
+            ("number", number_schema(), "A number in any spelling, or a block with * at its end.")
+        }
+        Provisionable::BlockedCaller => ("number", number_schema(), "A number in any spelling."),
+    };
+    let id = format!("{verb}{}", noun(kind));
+    Operation::new(&id, request, summary).of_kind(kind).segment(name, schema, text)
+}
+
+fn get_one(kind: Provisionable, request: &str) -> Operation {
+    let shown = if kind == Provisionable::Number { "ProvisionedNumber" } else { noun(kind) };
+    of_one("get", kind, request, "Read it, without secrets")
+        .reply(200, reference(shown))
+        .etag("For If-Match.")
+}
+
+fn put_one(kind: Provisionable, request: &str) -> Operation {
+    let put = of_one("put", kind, request, "Add or replace it").conditional().if_none_match();
+    let put = match kind {
+        Provisionable::Trunk | Provisionable::Group => put.body(reference(noun(kind))),
+        Provisionable::Number => put.body(reference("Assignment")),
+        Provisionable::BlockedCaller => put.body_of("application/json", reference("Blocking")),
+    };
+    put.reply(200, reference("ProvisionReply")).reply(201, reference("ProvisionReply"))
+}
+
+fn delete_one(kind: Provisionable, request: &str) -> Operation {
+    of_one("delete", kind, request, "Remove it")
+        .conditional()
+        .reply(200, reference("ProvisionReply"))
+}
+
+/// The list of all trunks or groups.
+fn list_all(kind: Provisionable, request: &str) -> Operation {
+    let plural = format!("{}s", kind.as_str());
+    let all = json!({ "version": whole(u64::MAX), &plural: list(reference(noun(kind))) });
+    Operation::new(&format!("list{}s", noun(kind)), request, "All provisioned")
+        .of_kind(kind)
+        .reply(200, object(&["version", &plural], all))
+        .etag(VERSION)
+}
+
+/// A list in pages.
+pub(super) fn pages(id: &str, request: &str, key: &str, shown: &str) -> Operation {
+    let page = json!({
+        "total": whole(u64::MAX),
+        key: list(reference(shown)),
+        "next": { "type": "string", "description": "For after; empty on the last page." },
+    });
+    let limit = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_ROWS_MAX });
+    Operation::new(id, request, "One page, in order")
+        .query("filter", string(), "Only rows that contain this.")
+        .query("after", string(), "The next of the page before.")
+        .query("limit", limit, "The most rows of the page; 1,000 unless given.")
+        .reply(200, object(&["total", key, "next"], page))
+}
+
+/// The import of a table: the body lists rows of the schema `row` under `key`.
+fn import(id: &str, request: &str, key: &str, row: &str) -> Operation {
+    let numbered = json!({ "required": ["number"], "properties": { "number": number_schema() } });
+    let rows = json!({ key: list(json!({ "allOf": [reference(row), numbered] })) });
+    Operation::new(id, request, "Set many")
+        .dry_run()
+        .switch("replace", "Also remove all other rows.")
+        .body(object(&[key], rows))
+        .reply(200, reference("ProvisionReply"))
+}
+
+fn change_many(request: &str) -> Operation {
+    let kinds = [
+        ("trunk", name_schema(), "Trunk"),
+        ("group", name_schema(), "Group"),
+        ("number", number_schema(), "Assignment"),
+        ("blocked-caller", number_schema(), "Blocking"),
+    ];
+    let forms = kinds.into_iter().flat_map(|(kind, name, value)| {
+        let form = |needed, value: Value, remove: bool| {
+            let keys = json!({
+                "kind": { "const": kind }, "name": name, "value": value, "remove": { "const": remove },
+            });
+            object(&["kind", "name", needed], keys)
+        };
+        [form("value", reference(value), false), form("remove", json!({ "type": "null" }), true)]
+    });
+    let items = json!({ "anyOf": forms.collect::<Vec<_>>() });
+    let changes = json!({ "type": "array", "minItems": 1, "maxItems": 1_000, "items": items });
+    Operation::new("change", request, "Make all of these changes or none")
+        .conditional()
+        .body(object(&["changes"], json!({ "changes": changes })))
+        .reply(200, reference("ProvisionReply"))
+        .etag(VERSION)
 }
 
 /// The version, and the objects of all trunks or groups, or of the one with this name.

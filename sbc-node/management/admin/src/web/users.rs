@@ -3,8 +3,7 @@
 use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use sbc_base::secret::Secret;
 use sbc_lists::users::Row;
@@ -17,15 +16,44 @@ use tonic::Status;
 use super::audit::Subject;
 use super::conditions::{Conditions, etag, switch};
 use super::fault::{Fault, read_object};
-use super::provisioning::Page;
+use super::operation::{Endpoint, Operation, reference, string};
+use super::provisioning::{Page, pages};
 use crate::provisioning::precondition;
 use crate::provisioning::users::{PortalUsers, WantedUser};
 use crate::tenant::Login;
 
-pub(super) fn routes() -> Router {
-    Router::new()
-        .route("/v1/provisioned-users", get(list))
-        .route("/v1/provisioned-users/{name}", get(user).put(change).delete(change))
+pub(super) fn endpoints() -> Vec<Endpoint> {
+    let of_user = |id, request, summary| {
+        Operation::new(id, request, summary).segment(
+            "name",
+            string(),
+            "Its name; with tenants NAME@DOMAIN.",
+        )
+    };
+    vec![
+        pages("listProvisionedUsers", "GET /v1/provisioned-users", "users", "User").handler(list),
+        of_user(
+            "getProvisionedUser",
+            "GET /v1/provisioned-users/{name}",
+            "Read it, without secrets",
+        )
+        .reply(200, reference("User"))
+        .etag("For If-Match.")
+        .handler(user),
+        of_user("putProvisionedUser", "PUT /v1/provisioned-users/{name}", "Add or replace it")
+            .dry_run()
+            .if_match()
+            .if_none_match()
+            .body(reference("User"))
+            .reply(200, reference("ProvisionReply"))
+            .reply(201, reference("ProvisionReply"))
+            .handler(change),
+        of_user("deleteProvisionedUser", "DELETE /v1/provisioned-users/{name}", "Remove it")
+            .dry_run()
+            .if_match()
+            .reply(200, reference("ProvisionReply"))
+            .handler(change),
+    ]
 }
 
 fn shown(users: &PortalUsers, row: &Row) -> Value {

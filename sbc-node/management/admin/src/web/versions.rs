@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use sbc_files::tables::Text;
@@ -18,17 +17,54 @@ use tonic::Status;
 use super::audit::Subject;
 use super::conditions::{ChangeQuery, Conditions, etag, switch};
 use super::fault::{Fault, read, read_bulk, read_object};
+use super::operation::{Endpoint, Operation, VERSION, object, reference, whole};
 use crate::tenant::Login;
 use crate::versions as service;
 
-pub(super) fn routes() -> Router {
-    Router::new()
-        .route("/v1/config", get(in_force).put(apply))
-        .route("/v1/config/versions", get(list))
-        .route("/v1/config/versions/{version}", get(version))
-        .route("/v1/config/diff", get(diff))
-        .route("/v1/config/confirm", post(confirm))
-        .route("/v1/config/rollback", post(rollback))
+pub(super) fn endpoints() -> Vec<Endpoint> {
+    let choice = || object(&["version"], json!({ "version": whole(u64::MAX) }));
+    vec![
+        Operation::new("getConfig", "GET /v1/config", "The document, without secrets")
+            .reply(200, reference("Documents"))
+            .etag(VERSION)
+            .handler(in_force),
+        Operation::new("apply", "PUT /v1/config", "Replace the document")
+            .conditional()
+            .query(
+                "confirm-within",
+                whole(604_800_u32),
+                "Seconds until it is rolled back; 0: never.",
+            )
+            .body(reference("Documents"))
+            .body_of("application/toml", json!({ "type": "string", "minLength": 1 }))
+            .reply(200, reference("ConfigChange"))
+            .etag(VERSION)
+            .handler(apply),
+        Operation::new("rollback", "POST /v1/config/rollback", "Return to a document")
+            .conditional()
+            .body(choice())
+            .reply(200, reference("ConfigChange"))
+            .etag(VERSION)
+            .handler(rollback),
+        Operation::new("getVersion", "GET /v1/config/versions/{version}", "A document")
+            .segment("version", whole(u64::MAX), "0: the active version.")
+            .reply(200, reference("Documents"))
+            .etag(VERSION)
+            .handler(version),
+        Operation::new("confirm", "POST /v1/config/confirm", "Keep the version that waits")
+            .body_of("application/json", choice())
+            .reply(200, reference("ConfirmVersionReply"))
+            .handler(confirm),
+        Operation::new("listVersions", "GET /v1/config/versions", "The kept versions")
+            .reply(200, reference("ListVersionsReply"))
+            .etag(VERSION)
+            .handler(list),
+        Operation::new("diffVersions", "GET /v1/config/diff", "The differences of two versions")
+            .query("from", whole(u64::MAX), "0: the one before to.")
+            .query("to", whole(u64::MAX), "0: the active version.")
+            .reply(200, reference("DiffVersionsReply"))
+            .handler(diff),
+    ]
 }
 
 /// The operator's part of a version.

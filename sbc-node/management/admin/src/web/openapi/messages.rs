@@ -3,6 +3,8 @@
 use prost::Message;
 use serde_json::{Map, Value, json};
 
+use crate::web::operation::reference;
+
 const PACKAGE: &str = "sbc.admin.v1";
 
 // The parts of `descriptor.proto` that describe messages.
@@ -71,11 +73,6 @@ const BOOL: i32 = 8;
 const STRING: i32 = 9;
 const MESSAGE: i32 = 11;
 const BYTES: i32 = 12;
-
-/// The reference to a schema of the document.
-pub(super) fn reference(name: &str) -> Value {
-    json!({ "$ref": format!("#/components/schemas/{name}") })
-}
 
 /// Adds the schemas of these messages, and of all that they contain.
 pub(super) fn add(schemas: &mut Map<String, Value>, names: &[&str]) {

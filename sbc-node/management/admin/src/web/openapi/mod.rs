@@ -1,12 +1,10 @@
 //! `/v1/openapi.json`: the description of the HTTP API in OpenAPI 3.1.
 //!
 //! The keys of trunks and groups come from the schema of the configuration, and the replies from the
-//! protobuf messages, so neither can fall behind. `applications.rs` and `changes.rs` list the requests.
+//! protobuf messages, so neither can fall behind. The requests are declared beside their handlers.
 
-mod applications;
-mod changes;
 mod messages;
-mod operation;
+mod schemas;
 
 use std::sync::LazyLock;
 
@@ -14,8 +12,9 @@ use axum::http::{Method, header};
 use axum::response::IntoResponse;
 use serde_json::{Map, Value, json};
 
+use super::operation::{self, Endpoint, Operation};
 use super::scope::Scope;
-use operation::Operation;
+use super::{applications, provisioning, users, versions};
 
 const TENANT_TOKEN: &str = "tenant-token";
 
@@ -23,6 +22,18 @@ static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
 
 pub(super) async fn serve() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str())
+}
+
+/// The requests of all three tokens. The router serves exactly these.
+pub(super) fn all_endpoints() -> impl Iterator<Item = Endpoint> {
+    [
+        applications::endpoints(),
+        provisioning::endpoints(),
+        users::endpoints(),
+        versions::endpoints(),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The gates of the methods decide this. A test with a running node compares the two.
@@ -38,8 +49,8 @@ fn is_for_tenants(method: &Method, path: &str) -> bool {
 
 fn document() -> Value {
     let mut paths = json!({});
-    let operations = applications::operations().into_iter().chain(changes::operations());
-    for Operation { method, path, mut fields } in operations {
+    for endpoint in all_endpoints() {
+        let Operation { method, path, mut fields, .. } = endpoint.operation;
         if is_for_tenants(&method, &path)
             && let Some(tokens) = fields["security"].as_array_mut()
         {
@@ -47,8 +58,8 @@ fn document() -> Value {
         }
         paths[path][method.as_str().to_lowercase()] = fields;
     }
-    let mut schemas = changes::schemas();
-    messages::add(&mut schemas, &[applications::MESSAGES, changes::MESSAGES].concat());
+    let mut schemas = schemas::schemas();
+    messages::add(&mut schemas, schemas::MESSAGES);
     let tokens = Scope::ALL.map(|scope| {
         let text = format!("{} in [control]", scope.key());
         (scope.key().to_owned(), json!({ "type": "http", "scheme": "bearer", "description": text }))
@@ -79,18 +90,16 @@ mod tests {
     #[test]
     fn the_description_has_each_route_under_the_token_of_its_file() {
         let document = document();
-        for (scope, source) in [
-            (Scope::Applications, include_str!("../applications.rs")),
-            (
-                Scope::Provisioning,
-                concat!(include_str!("../provisioning.rs"), include_str!("../users.rs")),
-            ),
-            (Scope::Configuration, include_str!("../versions.rs")),
+        for (scope, endpoints) in [
+            (Scope::Applications, applications::endpoints()),
+            (Scope::Provisioning, provisioning::endpoints()),
+            (Scope::Provisioning, users::endpoints()),
+            (Scope::Configuration, versions::endpoints()),
         ] {
-            let routes = source.split(".route(").skip(1);
-            let routed: BTreeSet<&str> = routes.filter_map(|rest| rest.split('"').nth(1)).collect();
-            let paths = document["paths"].as_object().unwrap().keys().map(String::as_str);
-            assert_eq!(routed, paths.filter(|path| Scope::of_path(path) == scope).collect());
+            for Operation { method, path, .. } in endpoints.into_iter().map(|it| it.operation) {
+                let described = &document["paths"][&path][method.as_str().to_lowercase()];
+                assert_eq!(described["security"][0], json!({ scope.key(): [] }), "{method} {path}");
+            }
         }
     }
 

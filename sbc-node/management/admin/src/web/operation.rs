@@ -1,15 +1,39 @@
-//! Builds the description of one request.
+//! Declares a request of the HTTP API once, for the router and for the OpenAPI description.
+//!
+//! ```text
+//! Operation::new("getCall", "GET /v1/calls/{id}", "One call with its legs and media")
+//!     .segment("id", string(), "The call.")
+//!     .reply(200, reference("ShowCallReply"))
+//!     .handler(show)
+//! ```
+//!
+//! Write the method and path as one literal: `tests/released/make.py` finds the routes by it.
 
+use axum::Extension;
+use axum::handler::Handler;
 use axum::http::{Method, StatusCode};
+use axum::routing::{MethodFilter, MethodRouter, on};
+use sbc_proto::words::Provisionable;
 use serde_json::{Map, Value, json};
 
-use super::messages::reference;
-use crate::web::scope::Scope;
+use super::scope::Scope;
 
+/// The description of the `ETag` of all that belongs to the configuration.
+pub(super) const VERSION: &str = "The version of the configuration.";
+
+/// A request with its handler.
+pub(super) struct Endpoint {
+    pub(super) operation: Operation,
+    pub(super) route: MethodRouter,
+}
+
+/// The description of a request.
 pub(super) struct Operation {
     pub(super) method: Method,
     pub(super) path: String,
+    /// The Operation Object of OpenAPI.
     pub(super) fields: Value,
+    kind: Option<Provisionable>,
 }
 
 impl Operation {
@@ -27,11 +51,26 @@ impl Operation {
             "responses": {},
         });
         let is_safe = method.is_safe();
-        let operation = Operation { method, path: path.to_owned(), fields };
+        let operation = Operation { method, path: path.to_owned(), fields, kind: None };
         operation.errors(&[400, 401, 403, 404, 409, 429, 500, 501, 503]).errors(match is_safe {
             true => &[],
             false => &[408, 413],
         })
+    }
+
+    /// Ends the declaration with the function that serves the request.
+    pub(super) fn handler<T: 'static>(self, handler: impl Handler<T, ()>) -> Endpoint {
+        let method = MethodFilter::try_from(self.method.clone()).expect("a standard method");
+        let mut route = on(method, handler);
+        if let Some(kind) = self.kind {
+            route = route.layer(Extension(kind));
+        }
+        Endpoint { operation: self, route }
+    }
+
+    /// Passes `kind` as an [`Extension`] to a handler that serves several kinds.
+    pub(super) fn of_kind(self, kind: Provisionable) -> Operation {
+        Operation { kind: Some(kind), ..self }
     }
 
     pub(super) fn errors(mut self, statuses: &[u16]) -> Operation {
@@ -68,6 +107,27 @@ impl Operation {
 
     pub(super) fn header(self, name: &str, schema: Value, text: &str) -> Operation {
         self.parameter("header", name, schema, text)
+    }
+
+    pub(super) fn dry_run(self) -> Operation {
+        self.switch("dry-run", "Only check, and say what would change.").errors(&[422])
+    }
+
+    pub(super) fn if_match(self) -> Operation {
+        let text = "Only if this is still the ETag; * if it exists at all.";
+        self.header("If-Match", string(), text).errors(&[412])
+    }
+
+    pub(super) fn if_none_match(self) -> Operation {
+        self.header("If-None-Match", json!({ "enum": ["*"] }), "Only if it is new.")
+    }
+
+    /// A change that may name the state that it is made from.
+    pub(super) fn conditional(self) -> Operation {
+        self.dry_run()
+            .if_match()
+            .switch("accept-losses", "Also if the replay finds that calls would be lost.")
+            .query("message", string(), "The text for the list of versions.")
     }
 
     pub(super) fn body(self, schema: Value) -> Operation {
@@ -137,6 +197,11 @@ pub(super) fn errors() -> Map<String, Value> {
     let content = json!({ "application/json": { "schema": reference("Error") } });
     let response = |text| json!({ "description": text, "content": content });
     errors.into_iter().map(|(status, text)| (status.to_string(), response(text))).collect()
+}
+
+/// The reference to a schema of the document.
+pub(super) fn reference(name: &str) -> Value {
+    json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 pub(super) fn string() -> Value {
