@@ -10,15 +10,15 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DistinguishedName, Error, RootCertStore, ServerConfig,
+    SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sbc_listen::{Client, Guarded, Slot};
@@ -105,8 +105,14 @@ pub(super) fn server_config(
     let members = WebPkiClientVerifier::builder_with_provider(roots, tls::provider())
         .build()
         .map_err(|e| Error::General(e.to_string()))?;
-    let verifier =
-        CallerVerifier { members, current: Arc::clone(current), tables, key: key.clone() };
+    let algorithms = tls::provider().signature_verification_algorithms;
+    let verifier = CallerVerifier {
+        members,
+        current: Arc::clone(current),
+        tables,
+        key: key.clone(),
+        algorithms,
+    };
     let mut config = tls::server()?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(ServerCertificates { current: Arc::clone(current), key }));
@@ -143,6 +149,7 @@ struct CallerVerifier {
     current: Arc<CurrentCertificates>,
     tables: Arc<RwLock<Tables>>,
     key: Option<Arc<Proof>>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl fmt::Debug for CallerVerifier {
@@ -175,27 +182,7 @@ impl ClientCertVerifier for CallerVerifier {
             .verify(now, |at| self.members.verify_client_cert(end_entity, intermediates, at))
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.members.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.members.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.members.supported_verify_schemes()
-    }
+    sbc_base::verify_signatures!(algorithms);
 }
 
 /// The certificates that a caller accepts.
@@ -249,27 +236,7 @@ impl ServerCertVerifier for MemberVerifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    sbc_base::verify_signatures!(algorithms);
 }
 
 /// The caller: the node that its certificate names, a holder of the join key, or unknown.

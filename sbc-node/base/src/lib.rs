@@ -11,3 +11,4 @@ pub mod printable;
 pub mod redact;
 pub mod secret;
 pub mod supervisor;
+mod tls_signatures;

@@ -5,13 +5,11 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
-};
+use rustls::{ClientConfig, DistinguishedName, Error, ServerConfig};
 use sbc_contract::media::Fingerprint;
 use sbc_stream::Stream;
 use tokio::net::TcpStream;
@@ -68,33 +66,6 @@ impl Identity {
 #[derive(Debug)]
 struct KeyHolder(WebPkiSupportedAlgorithms);
 
-/// The methods that both kinds of verifier have.
-macro_rules! verify_signatures {
-    () => {
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signature: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.0)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signature: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.0)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.0.supported_schemes()
-        }
-    };
-}
-
 impl ServerCertVerifier for KeyHolder {
     fn verify_server_cert(
         &self,
@@ -107,7 +78,7 @@ impl ServerCertVerifier for KeyHolder {
         Ok(ServerCertVerified::assertion())
     }
 
-    verify_signatures!();
+    sbc_base::verify_signatures!(0);
 }
 
 impl ClientCertVerifier for KeyHolder {
@@ -128,5 +99,5 @@ impl ClientCertVerifier for KeyHolder {
         Ok(ClientCertVerified::assertion())
     }
 
-    verify_signatures!();
+    sbc_base::verify_signatures!(0);
 }
