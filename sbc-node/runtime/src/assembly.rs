@@ -62,6 +62,11 @@ impl Assembly {
         }
     }
 
+    /// The id of this node in its cluster; 0 on a node alone.
+    pub fn member_id(&self) -> u64 {
+        self.member.as_ref().map_or(0, |member| member.id().0)
+    }
+
     /// Offers a part to later subsystems, which ask for it by its type.
     pub fn put<T: Any>(&mut self, part: T) {
         let name = type_name::<T>();

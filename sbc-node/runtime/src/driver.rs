@@ -1,4 +1,5 @@
-//! The turns of a machine without I/O: when they begin, their clock, and the way of their orders.
+//! The loop that runs the state machine of a component: it paces the turns, reads the clocks, and passes the
+//! machine's commands to the shards.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -8,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sbc_cluster::Handle;
-use sbc_contract::{ComponentOrder, DynCore, Input, WallClock};
+use sbc_contract::consult::Reply;
+use sbc_contract::{ComponentOrder, DynCore, Input, ResolveId, WallClock};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_files::time::{offset_ms, unix_ms};
@@ -73,18 +75,45 @@ impl<I> Inbox<I> {
     }
 }
 
-/// The delay between an entry of the log and a turn.
+/// When the next turn begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// Never: the machine is not in use.
+    /// After an input or the deadline. The machine is not in use, and ignores the log.
     Idle,
+    /// Also after an entry of the log. Entries and the deadline wait for at least a [`TURN`].
     Batched,
-    /// Without a pause: the machine waits for the end of a write.
+    /// The same without that pause, because the machine waits for the end of a write.
     Urgent,
+    /// At once, because an output has produced an input.
+    Immediate,
+    /// Never: [`Driver::run`] returns.
+    Stopped,
 }
 
-/// The state of the task that runs a machine. In each turn, give the machine its inputs, carry out its
-/// outputs, and [`Driver::wait`].
+/// Connects a state machine without I/O to its node. In each turn, [`Driver::run`] calls these methods from
+/// the first to the last.
+pub trait Machine: Send {
+    type Output;
+
+    /// Whether each event of the cluster, such as the end or the return of the lease, causes a turn.
+    const FOLLOWS_LEASE: bool = false;
+
+    /// Gives the machine the time, the updates of its rows, and all inputs that have arrived.
+    fn handle(&mut self, driver: &mut Driver) -> impl Future<Output = ()> + Send;
+
+    fn poll(&mut self) -> Option<Self::Output>;
+
+    fn carry_out(&mut self, driver: &mut Driver, output: Self::Output);
+
+    fn end_turn(&mut self) -> Pace;
+
+    fn deadline(&self) -> Option<Instant>;
+
+    /// Waits for an input. The log or the deadline may cancel the wait, which must lose no input.
+    fn receive(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+/// The host of a [`Machine`]: its rows, and its commands that wait for room in the queues of the shards.
 pub struct Driver {
     pub feed: Feed,
     shards: Arc<Shards>,
@@ -96,6 +125,32 @@ impl Driver {
     pub fn new(feed: Feed, shards: Arc<Shards>) -> Driver {
         let backlogs = shards.handles.iter().map(|_| VecDeque::new()).collect();
         Driver { feed, shards, backlogs }
+    }
+
+    /// Runs a machine until it has stopped.
+    pub async fn run<M: Machine>(&mut self, mut machine: M) {
+        let mut events =
+            if M::FOLLOWS_LEASE { self.feed.cluster().map(Handle::subscribe) } else { None };
+        loop {
+            machine.handle(self).await;
+            while let Some(output) = machine.poll() {
+                machine.carry_out(self, output);
+            }
+            let pace = match machine.end_turn() {
+                Pace::Stopped => return,
+                Pace::Immediate => continue,
+                pace @ (Pace::Idle | Pace::Batched | Pace::Urgent) => pace,
+            };
+            let deadline = machine.deadline();
+            let input = async {
+                tokio::select! {
+                    biased;
+                    () = machine.receive() => {}
+                    Some(_) = async { events.as_mut()?.next().await } => {}
+                }
+            };
+            self.wait(pace, deadline, input).await;
+        }
     }
 
     pub fn shards(&self) -> &Arc<Shards> {
@@ -122,6 +177,15 @@ impl Driver {
         self.give(shard, Input::Order(Box::new(order)));
     }
 
+    pub fn order_all(&mut self, order: impl Fn() -> ComponentOrder) {
+        (0..self.shards.len()).for_each(|shard| self.order(shard, order()));
+    }
+
+    /// Answers the query of a shard.
+    pub fn reply(&mut self, shard: usize, id: ResolveId, reply: Reply) {
+        self.give(shard, Input::Answered { id, reply });
+    }
+
     /// Passes the inputs on to the shards. Returns whether some have found no room.
     fn flush(&mut self) -> bool {
         for (shard, backlog) in self.shards.handles.iter().zip(&mut self.backlogs) {
@@ -136,13 +200,13 @@ impl Driver {
     }
 
     /// Ends a turn, and returns when the next is due: by `input`, by the log or by the machine's deadline.
-    /// Unless the pace is urgent, the last two wait for at least a [`TURN`].
-    pub async fn wait(
+    async fn wait(
         &mut self,
         pace: Pace,
         mut deadline: Option<Instant>,
         input: impl Future<Output = ()>,
     ) {
+        // A shard does not signal that its queue has room again, so the next turn retries.
         if self.flush() {
             deadline = deadline.into_iter().chain([Instant::now() + TURN]).min();
         }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, Source};
@@ -12,7 +13,7 @@ use sbc_cluster::Handle;
 use sbc_contract::call_id::CallId;
 use sbc_contract::consult::{Question, Reply};
 use sbc_contract::lines::{LineCall, LineReply, LineReport};
-use sbc_contract::{ComponentOrder, Event, Input as ShardInput, ResolveId, WatchReport};
+use sbc_contract::{ComponentOrder, Event, ResolveId, WatchReport};
 use sbc_edge::shard::shards::Shards;
 use sbc_lines::{Cluster, Input, Output, Switchboard, Ticket};
 use sbc_policy::services::PendingQuestion;
@@ -20,14 +21,14 @@ use sbc_store::feed::Feed;
 
 use crate::assembly::Assembly;
 use crate::component::Component;
-use crate::driver::{Driver, Inbox, Pace};
+use crate::driver::{Driver, Inbox, Machine, Pace};
 use crate::in_force::InForce;
 use crate::ports::{Port, WatchedCalls};
 
 /// The questions and the reports of seizures that may wait for a turn. Further seizures are refused.
 const INBOX_MAX: usize = 200_000;
 
-struct Lines {
+pub struct Lines {
     switchboard: Mutex<Switchboard>,
     calls: WatchedCalls<LineCall>,
     inbox: Inbox<Input>,
@@ -41,56 +42,56 @@ struct Lines {
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
-    let cluster = node.member.clone();
-    let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
     let lines: Arc<Lines> = node.add_with_metrics(Lines {
-        switchboard: Mutex::new(Switchboard::new(id)),
+        switchboard: Mutex::new(Switchboard::new(node.member_id())),
         calls: WatchedCalls::default(),
         inbox: Inbox::new(INBOX_MAX),
         is_in_use: AtomicBool::new(false),
         replies: Default::default(),
         running: node.get()?,
         shards: Arc::clone(&node.shards),
-        cluster,
+        cluster: node.member.clone(),
     });
     node.add_port(lines);
     Ok(())
 }
 
 impl Lines {
+    /// Reads the appearances of the cluster. The switchboard waits meanwhile.
+    pub fn read<R>(&self, look: impl FnOnce(&Switchboard) -> R) -> R {
+        look(&self.switchboard.lock())
+    }
+
     async fn run(self: Arc<Self>) {
         while !self.is_in_use.load(Ordering::Relaxed) {
             self.inbox.woken().await;
         }
         let feed = Feed::new(self.cluster.clone(), sbc_lines::KINDS);
-        let mut driver = Driver::new(feed, Arc::clone(&self.shards));
-        loop {
-            for output in self.turn(&mut driver) {
-                self.carry_out(&mut driver, output);
-            }
-            let deadline = self.switchboard.lock().deadline();
-            driver.wait(Pace::Batched, deadline, self.inbox.woken()).await;
-        }
+        Driver::new(feed, Arc::clone(&self.shards)).run(&*self).await;
     }
+}
 
-    fn turn(&self, driver: &mut Driver) -> Vec<Output> {
+impl Machine for &Lines {
+    type Output = Output;
+
+    async fn handle(&mut self, driver: &mut Driver) {
         // The calls are taken last, so that a phone's INVITE is never later than the end of its seizure.
         let others = self.inbox.take();
         let calls = self.calls.take().into_iter();
         let calls = calls.map(|(id, call)| Input::Report(LineReport::Call(id.0, call)));
         let inputs = [Input::Rows(driver.feed.news())].into_iter().chain(calls).chain(others);
-        let mut switchboard = self.switchboard.lock();
-        switchboard.handle(driver.now().at, &Members(&driver.feed), inputs);
-        std::iter::from_fn(|| switchboard.poll()).collect()
+        self.switchboard.lock().handle(driver.now().at, &Members(&driver.feed), inputs);
     }
 
-    fn carry_out(&self, driver: &mut Driver, output: Output) {
+    fn poll(&mut self) -> Option<Output> {
+        self.switchboard.lock().poll()
+    }
+
+    fn carry_out(&mut self, driver: &mut Driver, output: Output) {
         match output {
             Output::Write(write) => driver.feed.write(write),
             Output::Show(line, appearances) => {
-                for shard in 0..self.shards.len() {
-                    driver.order(shard, ComponentOrder::Line(line.clone(), appearances.clone()));
-                }
+                driver.order_all(|| ComponentOrder::Line(line.clone(), appearances.clone()));
             }
             Output::Reply(Ticket { shard, id }, reply) => {
                 let [granted, busy, undecided] = &self.replies;
@@ -100,12 +101,21 @@ impl Lines {
                     LineReply::Undecided => undecided,
                 };
                 count.fetch_add(1, Ordering::Relaxed);
-                driver.give(
-                    shard,
-                    ShardInput::Answered { id: ResolveId(id), reply: Reply::Line(reply) },
-                );
+                driver.reply(shard, ResolveId(id), Reply::Line(reply));
             }
         }
+    }
+
+    fn end_turn(&mut self) -> Pace {
+        Pace::Batched
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.switchboard.lock().deadline()
+    }
+
+    async fn receive(&mut self) {
+        self.inbox.woken().await;
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
@@ -14,13 +14,11 @@ use sbc_cluster::{Handle, Tables};
 use sbc_config::Config;
 use sbc_contract::call_id::CallId;
 use sbc_contract::consult::{Question, Reply};
-use sbc_contract::{
-    ChargedCall, ComponentOrder, Event, Input as ShardInput, WallClock, WatchReport,
-};
-use sbc_diameter::{CreditRequest, Failure, PeerConfig, PeerState, SUCCESS};
+use sbc_contract::{ChargedCall, ComponentOrder, Event, WallClock, WatchReport};
+use sbc_diameter::{CreditRequest, Failure, PeerConfig, PeerState, PeerStatus, SUCCESS};
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
-use sbc_runtime::driver::{Driver, Inbox, Pace, TURN, clock};
+use sbc_runtime::driver::{Driver, Inbox, Machine, Pace, TURN, clock};
 use sbc_runtime::ports::{Port, WatchedCalls};
 use sbc_runtime::text_credit::TextCredit;
 use sbc_runtime::{Activation, Assembly, Component};
@@ -71,13 +69,12 @@ struct Configured {
 /// The server cannot be used as configured.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let cluster = node.member.clone();
-    let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
     let connect: Connect = node.take().unwrap_or_else(|_| Box::new(diameter) as Connect);
     let inbox = Arc::new(Inbox::new(INBOX_MAX));
     let texts = Arc::new(Texts::new(Arc::clone(&inbox)));
     node.put(Arc::clone(&texts) as Arc<dyn TextCredit>);
     let prepaid: Arc<Prepaid> = node.add_with_metrics(Prepaid {
-        charger: Mutex::new(Charger::new(id, clock(cluster.as_ref()))),
+        charger: Mutex::new(Charger::new(node.member_id(), clock(cluster.as_ref()))),
         calls: WatchedCalls::default(),
         inbox,
         texts,
@@ -142,52 +139,7 @@ impl Prepaid {
     async fn run(self: Arc<Self>) {
         let feed = Feed::new(self.cluster.clone(), const { &[Session::KIND] });
         let mut driver = Driver::new(feed, Arc::clone(&self.shards));
-        // A node that has never had the section does not follow the log.
-        let mut pace = Pace::Idle;
-        loop {
-            if self.running.lock().is_some() {
-                pace = Pace::Batched;
-            }
-            for output in self.turn(&mut driver.feed, pace) {
-                self.carry_out(&mut driver, output);
-            }
-            let deadline = self.charger.lock().deadline();
-            driver.wait(pace, deadline, self.inbox.woken()).await;
-        }
-    }
-
-    fn turn(&self, feed: &mut Feed, pace: Pace) -> Vec<Output> {
-        let mut charger = self.charger.lock();
-        let peers = self.configured().map(|it| it.server.peers()).unwrap_or_default();
-        // The reports are taken last, so that they have all that has happened before a stop.
-        let others = self.inbox.take();
-        let calls = self.calls.take().into_iter();
-        let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
-        let rows = (pace != Pace::Idle).then(|| Input::Rows(feed.news()));
-        let inputs = rows.into_iter().chain([Input::Peers(peers)]).chain(calls).chain(others);
-        // The clock is read after the reports, so that none of them lies in the future.
-        charger.handle(clock(self.cluster.as_ref()), feed, inputs);
-        std::iter::from_fn(|| charger.poll()).collect()
-    }
-
-    fn carry_out(self: &Arc<Self>, driver: &mut Driver, output: Output) {
-        match output {
-            Output::Write(write) => driver.feed.write(write),
-            Output::Request(request) => _ = tokio::spawn(Arc::clone(self).send(request)),
-            Output::Reply(Ticket { shard, id }, result) => {
-                driver.give(shard, ShardInput::Answered { id, reply: Reply::Credited(result) });
-            }
-            Output::Unsettled(call, reason) => {
-                self.unsettled.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(%call, reason, "compare the charge of a call or text with its CDR");
-            }
-            Output::Paid(id, payment) => self.texts.reply(id, payment),
-            Output::NoCredit(call) => {
-                if let Some(shard) = self.calls.shard_of(call) {
-                    driver.order(shard, ComponentOrder::NoCredit(call));
-                }
-            }
-        }
+        driver.run(Task { prepaid: self, follows_log: false }).await;
     }
 
     async fn send(self: Arc<Self>, request: Box<CreditRequest>) {
@@ -202,13 +154,78 @@ impl Prepaid {
             };
             count.fetch_add(1, Ordering::Relaxed);
             // A peer without a connection has its own fault, which ends when it is back.
-            let failure = answer.as_ref().err().filter(|_| {
-                let mut peers = configured.server.peers().into_iter();
-                peers.any(|peer| peer.name == request.peer && peer.state == PeerState::Open)
-            });
-            *configured.failure.lock() = failure.map(|failure| failure.reason().to_owned());
+            let is_open =
+                |peer: &PeerStatus| peer.name == request.peer && peer.state == PeerState::Open;
+            *configured.failure.lock() = match &answer {
+                Err(failure) if configured.server.peers().iter().any(is_open) => {
+                    Some(failure.reason().to_owned())
+                }
+                Ok(_) | Err(_) => None,
+            };
         }
         self.inbox.push(Input::Answer { session: request.session, number: request.number, answer });
+    }
+}
+
+struct Task {
+    prepaid: Arc<Prepaid>,
+    /// A node that has never had `[prepaid]` does not follow the log.
+    follows_log: bool,
+}
+
+impl Machine for Task {
+    type Output = Output;
+
+    async fn handle(&mut self, driver: &mut Driver) {
+        let prepaid = &self.prepaid;
+        self.follows_log |= prepaid.running.lock().is_some();
+        let mut charger = prepaid.charger.lock();
+        let peers = prepaid.configured().map(|it| it.server.peers()).unwrap_or_default();
+        // The reports are taken last, so that they have all that has happened before a stop.
+        let others = prepaid.inbox.take();
+        let calls = prepaid.calls.take().into_iter();
+        let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
+        let rows = self.follows_log.then(|| Input::Rows(driver.feed.news()));
+        let inputs = rows.into_iter().chain([Input::Peers(peers)]).chain(calls).chain(others);
+        // The clock is read after the reports, so that none of them lies in the future.
+        charger.handle(driver.now(), &driver.feed, inputs);
+    }
+
+    fn poll(&mut self) -> Option<Output> {
+        self.prepaid.charger.lock().poll()
+    }
+
+    fn carry_out(&mut self, driver: &mut Driver, output: Output) {
+        let prepaid = &self.prepaid;
+        match output {
+            Output::Write(write) => driver.feed.write(write),
+            Output::Request(request) => _ = tokio::spawn(Arc::clone(prepaid).send(request)),
+            Output::Reply(Ticket { shard, id }, result) => {
+                driver.reply(shard, id, Reply::Credited(result));
+            }
+            Output::Unsettled(call, reason) => {
+                prepaid.unsettled.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(%call, reason, "compare the charge of a call or text with its CDR");
+            }
+            Output::Paid(id, payment) => prepaid.texts.reply(id, payment),
+            Output::NoCredit(call) => {
+                if let Some(shard) = prepaid.calls.shard_of(call) {
+                    driver.order(shard, ComponentOrder::NoCredit(call));
+                }
+            }
+        }
+    }
+
+    fn end_turn(&mut self) -> Pace {
+        if self.follows_log { Pace::Batched } else { Pace::Idle }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.prepaid.charger.lock().deadline()
+    }
+
+    async fn receive(&mut self) {
+        self.prepaid.inbox.woken().await;
     }
 }
 

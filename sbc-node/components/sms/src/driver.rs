@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::FuturesUnordered;
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::writer::CdrSink;
-use sbc_cluster::{Events, Handle};
 use sbc_config::interconnect::CentreConfig;
 use sbc_edge::shard::shards::Shards;
-use sbc_runtime::driver::{Driver, Pace};
+use sbc_runtime::driver::{Driver, Machine, Pace};
 use sbc_runtime::ports::{flow_of, name_call, send_to_core};
 use sbc_runtime::text_credit::TextCredit;
 use sbc_store::feed::Feed;
@@ -55,7 +55,6 @@ pub(crate) struct NodeParts {
 }
 
 struct Task {
-    driver: Driver,
     node: NodeParts,
     settings: watch::Receiver<Option<Arc<Settings>>>,
     inbox: mpsc::Receiver<Input>,
@@ -96,8 +95,8 @@ impl Centre {
         let (settings, own_settings) = watch::channel(None);
         let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
         let (own_status, status) = watch::channel(None);
+        let driver = Driver::new(feed, Arc::clone(&node.shards));
         let task = Task {
-            driver: Driver::new(feed, Arc::clone(&node.shards)),
             node,
             settings: own_settings,
             inbox: own_inbox,
@@ -105,17 +104,24 @@ impl Centre {
             connections: Connections::new(),
             debits: FuturesUnordered::new(),
         };
-        runtime.spawn(supervised("message centre", task.run()));
+        runtime.spawn(supervised("message centre", task.run(driver)));
         Centre { settings, inbox, status }
     }
 }
 
 impl Task {
-    async fn run(mut self) {
+    async fn run(mut self, mut driver: Driver) {
         loop {
             let settings = self.settings.borrow_and_update().clone();
             if let Some(settings) = settings {
-                self.run_gateway(settings).await;
+                let config = settings.config.clone();
+                let gateway =
+                    Gateway::new(config, driver.feed.node(), driver.now(), rand::random());
+                // A new gateway needs all rows. It runs until its centre is removed.
+                driver.feed.rewind();
+                driver
+                    .run(Running { task: &mut self, gateway, settings, inputs: Vec::new() })
+                    .await;
                 self.status.send_replace(None);
                 continue;
             }
@@ -127,84 +133,95 @@ impl Task {
             }
         }
     }
+}
 
-    /// Returns when the centre is removed, and its gateway has stopped.
-    async fn run_gateway(&mut self, mut settings: Arc<Settings>) {
-        let now = self.driver.now();
-        let mut gateway =
-            Gateway::new(settings.config.clone(), self.driver.feed.node(), now, rand::random());
-        let mut events = self.driver.feed.cluster().map(Handle::subscribe);
-        self.driver.feed.rewind();
-        let mut inputs = Vec::new();
-        loop {
-            let now = self.driver.now();
-            inputs.insert(0, Input::Rows(self.driver.feed.news()));
-            let standing = self.driver.feed.standing();
-            gateway.handle(now, &standing, inputs.drain(..));
-            while let Some(output) = gateway.poll() {
-                inputs.extend(self.carry_out(&settings, output));
-            }
-            self.status.send_replace(Some(gateway.status()));
-            if gateway.is_stopped() {
-                return;
-            }
-            if inputs.is_empty() {
-                self.wait(&gateway, &mut inputs, events.as_mut(), &mut settings).await;
-            }
-        }
+/// A gateway, from its start until it has stopped.
+struct Running<'t> {
+    task: &'t mut Task,
+    gateway: Gateway,
+    settings: Arc<Settings>,
+    /// The inputs for the next turn.
+    inputs: Vec<Input>,
+}
+
+impl Machine for Running<'_> {
+    type Output = Output;
+
+    const FOLLOWS_LEASE: bool = true;
+
+    async fn handle(&mut self, driver: &mut Driver) {
+        let now = driver.now();
+        self.inputs.insert(0, Input::Rows(driver.feed.news()));
+        self.gateway.handle(now, &driver.feed.standing(), self.inputs.drain(..));
     }
 
-    async fn wait(
-        &mut self,
-        gateway: &Gateway,
-        inputs: &mut Vec<Input>,
-        events: Option<&mut Events>,
-        settings: &mut Arc<Settings>,
-    ) {
-        let input = async {
-            tokio::select! {
-                Ok(()) = self.settings.changed() => match self.settings.borrow().clone() {
-                    Some(new) => {
-                        inputs.push(Input::Configure(Box::new(new.config.clone())));
-                        *settings = new;
-                    }
-                    None => inputs.push(Input::Stop),
-                },
-                1.. = self.inbox.recv_many(inputs, INBOX_MAX) => {}
-                Some(input) = self.connections.received.1.recv() => inputs.push(input),
-                Some(input) = self.debits.next() => inputs.push(input),
-                // The lease ends and returns with an event.
-                Some(_) = async { events?.next().await } => {}
-            }
-        };
-        let pace = if gateway.is_writing() { Pace::Urgent } else { Pace::Batched };
-        self.driver.wait(pace, gateway.deadline(), input).await;
+    fn poll(&mut self) -> Option<Output> {
+        self.gateway.poll()
     }
 
-    fn carry_out(&mut self, settings: &Arc<Settings>, output: Output) -> Option<Input> {
+    fn carry_out(&mut self, driver: &mut Driver, output: Output) {
+        let Task { node, connections, debits, .. } = &mut *self.task;
         match output {
-            Output::Write(write) => self.driver.feed.write(write),
+            Output::Write(write) => driver.feed.write(write),
             Output::Response(Origin { shard, flow }, data) => {
-                send_to_core(&self.node.shards, shard, flow, data);
+                send_to_core(&node.shards, shard, flow, data);
             }
             Output::Request(request) => {
-                drop(tokio::spawn(send_request(Arc::clone(&self.node.shards), request)))
+                tokio::spawn(send_request(Arc::clone(&node.shards), request));
             }
-            Output::Connect(line) => self.connections.open(settings.server.clone(), line),
+            Output::Connect(line) => connections.open(self.settings.server.clone(), line),
             Output::Send(line, data) => {
-                return Some(input_of(line, self.connections.by_line.get(&line)?.send(data)?));
+                // A connection whose queue is full counts as closed.
+                let end = connections.by_line.get(&line).and_then(|it| it.send(data));
+                self.inputs.extend(end.map(|event| input_of(line, event)));
             }
-            Output::Close => self.connections = Connections::new(),
-            Output::Debit(name, charge) => match &self.node.credit {
-                Some(credit) => self
-                    .debits
-                    .push(credit.debit(charge).map(|it| Input::Debited(name, it)).boxed()),
-                None => return Some(Input::Debited(name, Err(503))),
+            Output::Close => *connections = Connections::new(),
+            Output::Debit(name, charge) => match &node.credit {
+                Some(credit) => {
+                    debits.push(credit.debit(charge).map(|it| Input::Debited(name, it)).boxed());
+                }
+                None => self.inputs.push(Input::Debited(name, Err(503))),
             },
-            Output::Refund(debit, parts) => self.node.credit.as_ref()?.refund(debit, parts),
-            Output::Record(cdr) => self.node.cdrs.push(&cdr),
+            Output::Refund(debit, parts) => {
+                if let Some(credit) = &node.credit {
+                    credit.refund(debit, parts);
+                }
+            }
+            Output::Record(cdr) => node.cdrs.push(&cdr),
         }
-        None
+    }
+
+    fn end_turn(&mut self) -> Pace {
+        self.task.status.send_replace(Some(self.gateway.status()));
+        if self.gateway.is_stopped() {
+            Pace::Stopped
+        } else if !self.inputs.is_empty() {
+            Pace::Immediate
+        } else if self.gateway.is_writing() {
+            Pace::Urgent
+        } else {
+            Pace::Batched
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.gateway.deadline()
+    }
+
+    async fn receive(&mut self) {
+        let Running { task, settings, inputs, .. } = self;
+        tokio::select! {
+            Ok(()) = task.settings.changed() => match task.settings.borrow().clone() {
+                Some(new) => {
+                    inputs.push(Input::Configure(Box::new(new.config.clone())));
+                    *settings = new;
+                }
+                None => inputs.push(Input::Stop),
+            },
+            1.. = task.inbox.recv_many(inputs, INBOX_MAX) => {}
+            Some(input) = task.connections.received.1.recv() => inputs.push(input),
+            Some(input) = task.debits.next() => inputs.push(input),
+        }
     }
 }
 

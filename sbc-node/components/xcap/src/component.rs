@@ -96,13 +96,14 @@ impl Xcap {
     fn follow(&self, feed: Feed) {
         self.server.store.get_or_init(|| {
             let store = Arc::new(Store::new(self.cluster.clone(), Arc::clone(&self.lasting)));
-            let follower = Follower {
-                store: Arc::clone(&store),
-                running: Arc::clone(&self.running),
-                lack_rules: Arc::clone(&self.lack_rules),
-                driver: Driver::new(feed, Arc::clone(&self.shards)),
-            };
-            self.runtime.spawn(supervised("XCAP documents", follower.run()));
+            let follower = Follower::new(
+                Arc::clone(&store),
+                Arc::clone(&self.running),
+                Arc::clone(&self.lack_rules),
+            );
+            let mut driver = Driver::new(feed, Arc::clone(&self.shards));
+            let task = async move { driver.run(follower).await };
+            self.runtime.spawn(supervised("XCAP documents", task));
             store
         });
     }

@@ -1,6 +1,6 @@
 //! The task that keeps a node's copy of the documents, passes writes on, and gives the shards the rules.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +11,10 @@ use sbc_contract::presence::{PersonalLists, PresenceUpdate, RuleChanges};
 use sbc_contract::registrar::{RegistrarPolicy, Users};
 use sbc_contract::{Input, RegistrarConfig};
 use sbc_files::time::unix_ms;
-use sbc_runtime::driver::{Driver, Pace};
+use sbc_runtime::driver::{Driver, Machine, Pace};
 use sbc_runtime::users::next_record;
 use sbc_runtime::{InForce, Running};
-use sbc_table::RowNews;
+use sbc_store::feed::Feed;
 
 use crate::compile::{Author, compile, compile_services, main_address};
 use crate::store::{
@@ -29,15 +29,13 @@ const EAGER_TICK: Duration = Duration::from_millis(50);
 const REVIEW_EVERY: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Follower {
-    pub(crate) store: Arc<Store>,
-    pub(crate) running: Arc<InForce>,
+    store: Arc<Store>,
+    running: Arc<InForce>,
     /// The shards have no rules yet, or are about to get a configuration with which they lose them.
-    pub(crate) lack_rules: Arc<AtomicBool>,
-    pub(crate) driver: Driver,
-}
-
-#[derive(Default)]
-struct Progress {
+    lack_rules: Arc<AtomicBool>,
+    next_tick: Instant,
+    /// The writes that have ended in this turn: the name of the item, and whether the write is applied.
+    written: VecDeque<(String, bool)>,
     /// By the name of the item.
     open: HashMap<String, OpenWrite>,
     has_all_rows: bool,
@@ -78,102 +76,133 @@ pub(crate) fn has_rules(config: &sbc_config::Config) -> bool {
     config.presence.as_ref().is_some_and(|presence| presence.without_rules.is_some())
 }
 
+impl Machine for Follower {
+    /// The end of a write. Its client learns of it only after the new rules are compiled.
+    type Output = (String, bool);
+
+    async fn handle(&mut self, driver: &mut Driver) {
+        for (write, open) in self.store.writes.take() {
+            self.open.insert(write.name.clone(), open);
+            driver.feed.write(write);
+        }
+        let mut changed = self.read(&mut driver.feed);
+        let is_tick = Instant::now() >= self.next_tick;
+        if is_tick {
+            // A rule with a period of validity is compiled again when that period begins or ends.
+            let now_ms = unix_ms();
+            let over = self.premises.until_ms.iter().filter(|(_, at_ms)| **at_ms <= now_ms);
+            changed.extend(over.map(|(aor, _)| aor.clone()));
+        }
+        let running = self.running.load_full();
+        if self.store.rows.lock().are_known {
+            self.review_owners(&mut driver.feed, &running, &changed);
+            self.give_rules(driver, &running, changed).await;
+        }
+        if is_tick {
+            let is_awaited = self.lack_rules.load(Ordering::Relaxed);
+            self.next_tick = Instant::now() + if is_awaited { EAGER_TICK } else { TICK };
+        }
+    }
+
+    fn poll(&mut self) -> Option<(String, bool)> {
+        self.written.pop_front()
+    }
+
+    fn carry_out(&mut self, _: &mut Driver, (name, is_applied): (String, bool)) {
+        if let Some(open) = self.open.remove(&name) {
+            // The client may have left.
+            let _ = open.end.send(is_applied);
+        }
+    }
+
+    fn end_turn(&mut self) -> Pace {
+        if self.open.is_empty() { Pace::Batched } else { Pace::Urgent }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.next_tick)
+    }
+
+    async fn receive(&mut self) {
+        self.store.writes.woken().await;
+    }
+}
+
 impl Follower {
-    pub(crate) async fn run(mut self) {
-        let mut progress = Progress::default();
-        let mut next_tick = Instant::now();
-        loop {
-            for (write, open) in self.store.writes.take() {
-                progress.open.insert(write.name.clone(), open);
-                self.driver.feed.write(write);
-            }
-            let (news, mut changed) = self.read(&mut progress);
-            let is_tick = Instant::now() >= next_tick;
-            if is_tick {
-                let now_ms = unix_ms();
-                let over = progress.premises.until_ms.iter().filter(|(_, at_ms)| **at_ms <= now_ms);
-                changed.extend(over.map(|(aor, _)| aor.clone()));
-            }
-            let running = self.running.load_full();
-            if self.store.rows.lock().are_known {
-                self.review_owners(&mut progress, &running, &changed);
-                self.give_rules(&mut progress, &running, changed).await;
-            }
-            for (name, is_applied) in news.written {
-                if let Some(open) = progress.open.remove(&name) {
-                    // The client may have left.
-                    let _ = open.end.send(is_applied);
-                }
-            }
-            if is_tick {
-                let is_awaited = self.lack_rules.load(Ordering::Relaxed);
-                next_tick = Instant::now() + if is_awaited { EAGER_TICK } else { TICK };
-            }
-            let pace = if progress.open.is_empty() { Pace::Batched } else { Pace::Urgent };
-            self.driver.wait(pace, Some(next_tick), self.store.writes.woken()).await;
+    pub(crate) fn new(
+        store: Arc<Store>,
+        running: Arc<InForce>,
+        lack_rules: Arc<AtomicBool>,
+    ) -> Follower {
+        Follower {
+            store,
+            running,
+            lack_rules,
+            next_tick: Instant::now(),
+            written: VecDeque::new(),
+            open: HashMap::new(),
+            has_all_rows: false,
+            premises: Premises::default(),
+            compiled_for: None,
+            reviewed: None,
         }
     }
 
     /// Brings the copy up to date, and returns the addresses whose documents have changed.
-    fn read(&mut self, progress: &mut Progress) -> (RowNews, BTreeSet<String>) {
+    fn read(&mut self, feed: &mut Feed) -> BTreeSet<String> {
         // A member that has just started has old rows until it has a lease.
         let was_current = self.store.is_current();
-        let news = self.driver.feed.news();
+        let news = feed.news();
         // A file that cannot be read has no rows, which would show everybody's presence.
         let is_readable = self.store.lasting.fault().is_none();
-        progress.has_all_rows |= news.are_all && is_readable;
+        self.has_all_rows |= news.are_all && is_readable;
         let mut rows = self.store.rows.lock();
-        rows.are_known |= progress.has_all_rows && was_current;
+        rows.are_known |= self.has_all_rows && was_current;
         let changed = rows.take(&news).into_iter().collect();
-        (news, changed)
+        self.written.extend(news.written);
+        changed
     }
 
     /// Records the owners of documents on a node without a cluster, so that it notices a user that leaves or
     /// is replaced while the node is stopped. A cluster has such records for all data of users.
-    fn review_owners(
-        &mut self,
-        progress: &mut Progress,
-        running: &Running,
-        changed: &BTreeSet<String>,
-    ) {
+    fn review_owners(&mut self, feed: &mut Feed, running: &Running, changed: &BTreeSet<String>) {
         let (None, Some(registrar)) = (&self.store.cluster, &running.config.registrar) else {
             return;
         };
         let rows = self.store.rows.lock();
         let mut aors = changed.clone();
-        let is_reviewed = progress.reviewed.as_ref().is_some_and(|(users, at)| {
+        let is_reviewed = self.reviewed.as_ref().is_some_and(|(users, at)| {
             Arc::ptr_eq(users, &registrar.users) && at.elapsed() < REVIEW_EVERY
         });
         if !is_reviewed {
-            progress.reviewed = Some((Arc::clone(&registrar.users), Instant::now()));
+            self.reviewed = Some((Arc::clone(&registrar.users), Instant::now()));
             aors.extend(rows.aors().chain(rows.owners.keys_from("").map(str::to_owned)));
         }
         for aor in aors {
             if !rows.has_documents(&aor) {
-                self.driver.feed.write(rows.owners.delete(&aor));
+                feed.write(rows.owners.delete(&aor));
                 continue;
             }
             let record = rows.owners.get(&aor).map(|OwnerRow(owner)| owner);
             match next_record(&running.config, &aor, record.unwrap_or_default()) {
                 Some(next) if Some(next) == record => {}
-                Some(next) => self.driver.feed.write(rows.owners.put(&aor, &OwnerRow(next), None)),
-                None => deletions(&aor).into_iter().for_each(|it| self.driver.feed.write(it)),
+                Some(next) => feed.write(rows.owners.put(&aor, &OwnerRow(next), None)),
+                None => deletions(&aor).into_iter().for_each(|it| feed.write(it)),
             }
         }
     }
 
     async fn give_rules(
         &mut self,
-        progress: &mut Progress,
+        driver: &mut Driver,
         running: &Running,
         mut aors: BTreeSet<String>,
     ) {
-        let Some(registrar) =
-            running.config.registrar.clone().filter(|_| has_rules(&running.config))
-        else {
+        if !has_rules(&running.config) {
             return;
-        };
-        let before = progress.compiled_for.replace(registrar.clone());
+        }
+        let Some(registrar) = running.config.registrar.clone() else { return };
+        let before = self.compiled_for.replace(registrar.clone());
         let before = before.filter(|before| have_same_hosts(&before.policy, &registrar.policy));
         let are_all = self.lack_rules.swap(false, Ordering::Relaxed) || before.is_none();
         let former_users =
@@ -181,8 +210,7 @@ impl Follower {
         if aors.is_empty() && !are_all && former_users.is_none() {
             return;
         }
-        let (store, mut premises) =
-            (Arc::clone(&self.store), std::mem::take(&mut progress.premises));
+        let (store, mut premises) = (Arc::clone(&self.store), std::mem::take(&mut self.premises));
         let work = move || {
             if are_all {
                 aors.extend(store.rows.lock().aors());
@@ -200,11 +228,11 @@ impl Follower {
         let Ok((changes, premises)) = tokio::task::spawn_blocking(work).await else {
             return tracing::error!("changed presence rules are not applied");
         };
-        progress.premises = premises;
+        self.premises = premises;
         let changes = Arc::new(changes);
-        for shard in 0..self.driver.shards().len() {
+        for shard in 0..driver.shards().len() {
             let update = Box::new(PresenceUpdate::Rules(Arc::clone(&changes)));
-            self.driver.give(shard, Input::PresenceUpdate { aor: "".into(), update });
+            driver.give(shard, Input::PresenceUpdate { aor: "".into(), update });
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The gateways to XMPP as a component of a node: their configuration, alarms and metrics.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,7 +8,6 @@ use bytes::Bytes;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
-use sbc_base::supervisor::supervised;
 use sbc_config::Config;
 use sbc_config::xmpp::XmppConfig;
 use sbc_contract::net::Flow;
@@ -17,15 +15,13 @@ use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::Driver;
 use sbc_runtime::ports::{Origin, PeerKind, Port};
 use sbc_runtime::{Activation, Assembly, Component};
-use sbc_store::feed::Feed;
 use sbc_store::lasting_rows::LastingRows;
 use sbc_stream::Server;
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::contract::{Input, Status};
-use crate::driver::{INBOX_MAX, Settings, Statuses, Task};
+use crate::driver::{Connect, Settings, Statuses, TCP, TaskEnds};
 use crate::rows::ALL_KINDS;
 
 /// The time for the last writes of a stop.
@@ -36,16 +32,13 @@ struct Xmpp {
     rows: LastingRows,
     shards: Arc<Shards>,
     runtime: tokio::runtime::Handle,
+    connect: Connect,
     /// The task begins with the first gateway.
     task: OnceLock<TaskEnds>,
 }
 
-struct TaskEnds {
-    settings: watch::Sender<Vec<Settings>>,
-    inbox: mpsc::Sender<(SocketAddr, Input)>,
-    statuses: watch::Receiver<Statuses>,
-}
-
+/// The gateways connect by TCP, unless the node has a [`Connect`].
+///
 /// # Errors
 /// The CA of a server cannot be read.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
@@ -53,6 +46,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         rows: LastingRows::new(node.member.clone(), ALL_KINDS, node.config.state_file(FILE)),
         shards: Arc::clone(&node.shards),
         runtime: tokio::runtime::Handle::current(),
+        connect: node.find().unwrap_or(TCP),
         task: OnceLock::new(),
     });
     Arc::clone(&xmpp).prepare(&node.config, &node.config)?();
@@ -61,16 +55,6 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 }
 
 impl Xmpp {
-    fn spawn(&self, feed: Feed) -> TaskEnds {
-        let (settings, own_settings) = watch::channel(Vec::new());
-        let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
-        let (own_statuses, statuses) = watch::channel(Vec::new());
-        let driver = Driver::new(feed, Arc::clone(&self.shards));
-        let task = Task::new(driver, own_settings, own_inbox, own_statuses);
-        self.runtime.spawn(supervised("XMPP", task.run()));
-        TaskEnds { settings, inbox, statuses }
-    }
-
     fn statuses(&self) -> Statuses {
         self.task.get().map(|task| task.statuses.borrow().clone()).unwrap_or_default()
     }
@@ -101,7 +85,8 @@ impl Component for Xmpp {
             is_first.then(|| self.rows.feed("the subscriptions of XMPP users")).transpose()?;
         Ok(Box::new(move || {
             if let Some(feed) = feed {
-                self.task.get_or_init(|| self.spawn(feed));
+                let driver = Driver::new(feed, Arc::clone(&self.shards));
+                self.task.get_or_init(|| TaskEnds::spawn(driver, self.connect, &self.runtime));
             }
             if let Some(task) = self.task.get() {
                 task.settings.send_replace(all);

@@ -1,39 +1,64 @@
 //! Runs all gateways of a node in one task, and each connection in another.
 
 use std::collections::BTreeMap;
-use std::mem::take;
+use std::iter::from_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
-use sbc_cluster::{Events, Handle};
+use bytes::Bytes;
+use sbc_base::supervisor::supervised;
 use sbc_config::xmpp::XmppConfig;
 use sbc_contract::Input as CoreInput;
 use sbc_contract::ids::ShardHint;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
-use sbc_runtime::driver::{Driver, Pace};
+use sbc_runtime::driver::{Driver, Machine, Pace};
 use sbc_runtime::ports::{Origin, flow_of, name_call};
 use sbc_stream::{Connection, ConnectionEvent, PIECES_MAX, Server};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::contract::{Input, Output, Request, Status, Turn};
 use crate::gateway::Gateway;
 
 /// The SIP messages that may wait for a turn. Further ones are lost, like datagrams.
-pub(crate) const INBOX_MAX: usize = 16_384;
+const INBOX_MAX: usize = 16_384;
+/// The events of connections that one turn handles.
+const EVENTS_MAX: usize = 16;
 
 pub(crate) type Settings = (XmppConfig, Server);
 /// The status of each gateway, with the name of its trunk.
 pub(crate) type Statuses = Vec<(Arc<str>, Status)>;
-/// The gateway's address, the number of its connection, and the event.
-type Received = (SocketAddr, u64, ConnectionEvent);
+/// The address of a gateway, and the number of its connection.
+pub type ConnectionId = (SocketAddr, u64);
+/// Sends data, and returns the end of the connection if too much is queued. Dropping it closes the connection.
+pub type ConnectionWriter = Box<dyn Fn(Bytes) -> Option<ConnectionEvent> + Send>;
+/// Opens a connection, whose events go to the channel. The simulation replaces TCP with its own server.
+pub type Connect =
+    fn(Server, ConnectionId, mpsc::Sender<(ConnectionId, ConnectionEvent)>) -> ConnectionWriter;
 
-pub(crate) struct Task {
-    driver: Driver,
+pub(crate) const TCP: Connect = |server, id, events| {
+    let connection = Connection::open(server, events, move |event| (id, event));
+    Box::new(move |data| connection.send(data))
+};
+
+/// The component's ends of the channels to a [`Task`].
+pub(crate) struct TaskEnds {
+    pub(crate) settings: watch::Sender<Vec<Settings>>,
+    pub(crate) inbox: mpsc::Sender<(SocketAddr, Input)>,
+    pub(crate) statuses: watch::Receiver<Statuses>,
+}
+
+struct Task {
     settings: watch::Receiver<Vec<Settings>>,
+    /// The next turn compares the gateways with the settings.
+    is_outdated: bool,
     inbox: mpsc::Receiver<(SocketAddr, Input)>,
     statuses: watch::Sender<Statuses>,
-    received: (mpsc::Sender<Received>, mpsc::Receiver<Received>),
+    connect: Connect,
+    event_sender: mpsc::Sender<(ConnectionId, ConnectionEvent)>,
+    events: mpsc::Receiver<(ConnectionId, ConnectionEvent)>,
     running: BTreeMap<SocketAddr, Running>,
     /// The number of connections so far.
     connections: u64,
@@ -44,39 +69,35 @@ struct Running {
     server: Server,
     gateway: Gateway,
     inputs: Vec<Input>,
-    connection: Option<(u64, Connection)>,
+    connection: Option<(u64, ConnectionWriter)>,
+}
+
+impl TaskEnds {
+    /// Starts the task, which has no settings yet.
+    pub(crate) fn spawn(mut driver: Driver, connect: Connect, runtime: &Handle) -> TaskEnds {
+        let (settings, own_settings) = watch::channel(Vec::new());
+        let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
+        let (own_statuses, statuses) = watch::channel(Vec::new());
+        let (event_sender, events) = mpsc::channel(PIECES_MAX);
+        let task = Task {
+            settings: own_settings,
+            is_outdated: true,
+            inbox: own_inbox,
+            statuses: own_statuses,
+            connect,
+            event_sender,
+            events,
+            running: BTreeMap::new(),
+            connections: 0,
+        };
+        runtime.spawn(supervised("XMPP", async move { driver.run(task).await }));
+        TaskEnds { settings, inbox, statuses }
+    }
 }
 
 impl Task {
-    pub(crate) fn new(
-        driver: Driver,
-        settings: watch::Receiver<Vec<Settings>>,
-        inbox: mpsc::Receiver<(SocketAddr, Input)>,
-        statuses: watch::Sender<Statuses>,
-    ) -> Task {
-        let (received, running) = (mpsc::channel(PIECES_MAX), BTreeMap::new());
-        Task { driver, settings, inbox, statuses, received, running, connections: 0 }
-    }
-
-    pub(crate) async fn run(mut self) {
-        let mut events = self.driver.feed.cluster().map(Handle::subscribe);
-        self.configure();
-        loop {
-            self.turn();
-            let count = self.running.len();
-            self.running.retain(|_, it| !it.gateway.is_stopped());
-            let status = |it: &Running| (Arc::clone(&it.config.trunk), it.gateway.status());
-            self.statuses.send_replace(self.running.values().map(status).collect());
-            if self.running.len() < count {
-                self.configure();
-            } else if self.running.values().all(|it| it.inputs.is_empty()) {
-                self.wait(events.as_mut()).await;
-            }
-        }
-    }
-
     /// A gateway whose settings have changed stops, and a new one then takes its place.
-    fn configure(&mut self) {
+    fn configure(&mut self, driver: &mut Driver) {
         let wanted = self.settings.borrow_and_update().clone();
         for running in self.running.values_mut() {
             if wanted.iter().all(|(config, _)| *config != running.config) {
@@ -85,91 +106,114 @@ impl Task {
         }
         for (config, server) in wanted {
             // The file of authorities may have new content.
-            if let Some(running) =
-                self.running.get_mut(&config.peer).filter(|it| it.config == config)
+            if let Some(running) = self.running.get_mut(&config.peer)
+                && running.config == config
             {
                 running.server = server.clone();
             }
             self.running.entry(config.peer).or_insert_with(|| {
-                self.driver.feed.rewind();
-                let (node, now) = (self.driver.feed.node(), self.driver.now().at);
-                let gateway = Gateway::new(config.clone(), node, now, rand::random());
+                // A new gateway needs all rows.
+                driver.feed.rewind();
+                let node = driver.feed.node();
+                let gateway = Gateway::new(config.clone(), node, driver.now().at, rand::random());
                 Running { config, server, gateway, inputs: Vec::new(), connection: None }
             });
         }
     }
+}
 
-    fn turn(&mut self) {
-        let feed = &mut self.driver.feed;
-        let (news, standing, is_draining) = (&feed.news(), &feed.standing(), feed.is_draining());
-        let turn = Turn { now: self.driver.now(), standing, is_draining, news };
-        let mut all = take(&mut self.running);
-        for running in all.values_mut() {
-            running.gateway.handle(&turn, running.inputs.drain(..));
-            while let Some(output) = running.gateway.poll() {
-                self.carry_out(running, output);
-            }
+impl Machine for Task {
+    /// An output with the address of its gateway.
+    type Output = (SocketAddr, Output);
+
+    const FOLLOWS_LEASE: bool = true;
+
+    async fn handle(&mut self, driver: &mut Driver) {
+        if std::mem::take(&mut self.is_outdated) {
+            self.configure(driver);
         }
-        self.running = all;
+        let news = &driver.feed.news();
+        let standing = &driver.feed.standing();
+        let is_draining = driver.feed.is_draining();
+        let turn = Turn { now: driver.now(), standing, is_draining, news };
+        for running in self.running.values_mut() {
+            running.gateway.handle(&turn, running.inputs.drain(..));
+        }
     }
 
-    fn carry_out(&mut self, running: &mut Running, output: Output) {
-        let peer = running.config.peer;
+    fn poll(&mut self) -> Option<(SocketAddr, Output)> {
+        self.running.iter_mut().find_map(|(peer, running)| Some((*peer, running.gateway.poll()?)))
+    }
+
+    fn carry_out(&mut self, driver: &mut Driver, (peer, output): (SocketAddr, Output)) {
+        let Some(running) = self.running.get_mut(&peer) else { return };
         match output {
-            Output::Write(write) => self.driver.feed.write(write),
+            Output::Write(write) => driver.feed.write(write),
             Output::Response(Origin { shard, flow }, data) => {
-                self.driver.give(shard, CoreInput::Here { flow, data });
+                driver.give(shard, CoreInput::Here { flow, data });
             }
             Output::Request(request) => {
-                tokio::spawn(send_request(Arc::clone(self.driver.shards()), peer, request));
+                tokio::spawn(send_request(Arc::clone(driver.shards()), peer, request));
             }
             Output::Connect => {
                 self.connections += 1;
-                let number = self.connections;
-                let wrap = move |event| (peer, number, event);
-                let connection =
-                    Connection::open(running.server.clone(), self.received.0.clone(), wrap);
-                running.connection = Some((number, connection));
+                let id = (peer, self.connections);
+                let writer = (self.connect)(running.server.clone(), id, self.event_sender.clone());
+                running.connection = Some((self.connections, writer));
             }
             Output::Send(data) => {
-                let end = running.connection.as_ref().and_then(|(_, it)| it.send(data));
+                let end = running.connection.as_ref().and_then(|(_, write)| write(data));
                 running.inputs.extend(end.map(Input::Connection));
             }
             Output::Close => running.connection = None,
         }
     }
 
-    async fn wait(&mut self, events: Option<&mut Events>) {
-        let gateways = || self.running.values().map(|it| &it.gateway);
-        let deadline = gateways().filter_map(Gateway::deadline).min();
-        let pace = match gateways().any(Gateway::is_writing) {
-            true => Pace::Urgent,
-            false if self.running.is_empty() => Pace::Idle,
-            false => Pace::Batched,
-        };
-        let (mut inputs, mut received, mut has_settings) = (Vec::new(), Vec::new(), false);
-        let input = async {
-            tokio::select! {
-                Ok(()) = self.settings.changed() => has_settings = true,
-                1.. = self.inbox.recv_many(&mut inputs, INBOX_MAX) => {}
-                1.. = self.received.1.recv_many(&mut received, 16) => {}
-                // The lease ends and returns with an event.
-                Some(_) = async { events?.next().await } => {}
-            }
-        };
-        self.driver.wait(pace, deadline, input).await;
-        if has_settings {
-            self.configure();
+    fn end_turn(&mut self) -> Pace {
+        // A gateway that has stopped may have a successor in the settings.
+        let count = self.running.len();
+        self.running.retain(|_, it| !it.gateway.is_stopped());
+        self.is_outdated = self.running.len() < count;
+        let status = |it: &Running| (Arc::clone(&it.config.trunk), it.gateway.status());
+        self.statuses.send_replace(self.running.values().map(status).collect());
+        if self.is_outdated || self.running.values().any(|it| !it.inputs.is_empty()) {
+            Pace::Immediate
+        } else if self.running.values().any(|it| it.gateway.is_writing()) {
+            Pace::Urgent
+        } else if self.running.is_empty() {
+            Pace::Idle
+        } else {
+            Pace::Batched
         }
-        for (peer, input) in inputs {
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.running.values().filter_map(|it| it.gateway.deadline()).min()
+    }
+
+    async fn receive(&mut self) {
+        let mut messages = Vec::new();
+        let mut events = Vec::new();
+        // The simulation needs a fixed order.
+        tokio::select! {
+            biased;
+            Ok(()) = self.settings.changed() => self.is_outdated = true,
+            1.. = self.events.recv_many(&mut events, EVENTS_MAX) => {
+                // In that order, a busy connection would otherwise starve the SIP messages.
+                messages.extend(from_fn(|| self.inbox.try_recv().ok()).take(INBOX_MAX));
+            }
+            1.. = self.inbox.recv_many(&mut messages, INBOX_MAX) => {}
+        }
+        for (peer, input) in messages {
             if let Some(running) = self.running.get_mut(&peer) {
                 running.inputs.push(input);
             }
         }
-        for (peer, number, event) in received {
-            let is_open =
-                |it: &&mut Running| it.connection.as_ref().is_some_and(|it| it.0 == number);
-            if let Some(running) = self.running.get_mut(&peer).filter(is_open) {
+        for ((peer, number), event) in events {
+            // The last events of a connection that the gateway has closed are dropped.
+            if let Some(running) = self.running.get_mut(&peer)
+                && running.connection.as_ref().is_some_and(|(open, _)| *open == number)
+            {
                 running.inputs.push(Input::Connection(event));
             }
         }

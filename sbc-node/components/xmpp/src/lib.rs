@@ -40,3 +40,4 @@ mod timers;
 mod xml;
 
 pub use component::assemble;
+pub use driver::{Connect, ConnectionId, ConnectionWriter};

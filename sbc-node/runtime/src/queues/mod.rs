@@ -4,7 +4,7 @@
 mod telemetry;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
@@ -20,11 +20,11 @@ use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
 use sbc_queues::{Dispatcher, Input, Output};
 use sbc_store::feed::{Feed, WRITE_WITHIN};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::assembly::Assembly;
 use crate::component::{Activation, Component};
-use crate::driver::{Driver, Inbox, Pace, TURN, clock};
+use crate::driver::{Driver, Inbox, Machine, Pace, TURN, clock};
 use crate::ports::{Port, WatchedCalls};
 
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -58,37 +58,24 @@ fn plan_of(config: &Config) -> Arc<QueuePlan> {
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
-    let shards = Arc::clone(&node.shards);
-    let queues = Queues::new(&node.config, shards, node.member.clone(), node.events.clone());
+    let queues = Queues {
+        dispatcher: Mutex::new(Dispatcher::new(node.member_id())),
+        calls: WatchedCalls::default(),
+        inbox: Inbox::new(INBOX_MAX),
+        plan: arc_swap::ArcSwap::default(),
+        totals: Mutex::default(),
+        shards: Arc::clone(&node.shards),
+        cluster: node.member.clone(),
+        events: node.events.clone(),
+        began: (Instant::now(), unix_ms()),
+    };
+    queues.configure(plan_of(&node.config));
     let queues: Arc<Queues> = node.add_with_metrics(queues);
     node.add_port(queues);
     Ok(())
 }
 
 impl Queues {
-    fn new(
-        config: &Config,
-        shards: Arc<Shards>,
-        cluster: Option<Handle>,
-        events: EventHub,
-    ) -> Queues {
-        let queues = Queues {
-            dispatcher: Mutex::new(Dispatcher::new(
-                cluster.as_ref().map_or(0, |cluster| cluster.id().0),
-            )),
-            calls: WatchedCalls::default(),
-            inbox: Inbox::new(INBOX_MAX),
-            plan: arc_swap::ArcSwap::default(),
-            totals: Mutex::default(),
-            shards,
-            cluster,
-            events,
-            began: (Instant::now(), unix_ms()),
-        };
-        queues.configure(plan_of(config));
-        queues
-    }
-
     /// The dispatcher's time. A step of the time of day would end waits early, and change their order.
     pub fn now_ms(&self) -> u64 {
         self.shared_ms().unwrap_or_else(|| self.own_ms())
@@ -163,38 +150,43 @@ impl Queues {
 
     async fn run(self: Arc<Self>) {
         let feed = Feed::new(self.cluster.clone(), sbc_queues::KINDS);
-        let mut driver = Driver::new(feed, Arc::clone(&self.shards));
-        let mut next_sweep = Instant::now();
         // The rows have times of the cluster's clock, and the node's own may be hours off.
         while self.shared_ms().is_none() {
             sleep(CLOCK_AGAIN).await;
         }
-        loop {
-            let now = driver.now();
-            let (outputs, wait) = self.turn(&mut driver.feed, &mut next_sweep);
-            for output in outputs {
-                self.carry_out(&mut driver, output);
-            }
-            let pace = if wait.is_some() { Pace::Batched } else { Pace::Idle };
-            let deadline = wait.map(|wait| now.at + wait.min(SWEEP_EVERY));
-            driver.wait(pace, deadline, self.inbox.woken()).await;
-        }
+        let task = Task { queues: &self, next_sweep: Instant::now(), deadline: None };
+        Driver::new(feed, Arc::clone(&self.shards)).run(task).await;
     }
+}
 
-    /// Gives the dispatcher all that has happened. Returns its outputs and the time until its deadline.
-    fn turn(&self, feed: &mut Feed, next_sweep: &mut Instant) -> (Vec<Output>, Option<Duration>) {
-        let others = self.inbox.take();
-        let calls = self.calls.take();
-        let mut dispatcher = self.dispatcher.lock();
-        let (now_ms, own_ms) = (self.now_ms(), self.own_ms());
+struct Task<'q> {
+    queues: &'q Queues,
+    next_sweep: Instant,
+    /// `None` while there are no queues.
+    deadline: Option<Instant>,
+}
+
+impl Machine for Task<'_> {
+    type Output = Output;
+
+    async fn handle(&mut self, driver: &mut Driver) {
+        let queues = self.queues;
+        let now = Instant::now();
+        let others = queues.inbox.take();
+        let calls = queues.calls.take();
+        let mut dispatcher = queues.dispatcher.lock();
+        let now_ms = queues.now_ms();
+        let own_ms = queues.own_ms();
+        // The dispatcher pairs callers after any input, so empty inputs are left out.
         let mut inputs = Vec::new();
-        let news = feed.news();
+        let news = driver.feed.news();
         if !news.is_empty() {
             inputs.push(Input::Rows(news));
         }
         inputs.extend(others);
         let mut reports = Vec::new();
         for (call, mut report) in calls {
+            // The start of a wait is converted from this node's clock to the cluster's.
             if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
                 waiting.since_ms = now_ms.saturating_sub(own_ms.saturating_sub(waiting.since_ms));
             }
@@ -205,38 +197,50 @@ impl Queues {
         }
         dispatcher.handle(now_ms, inputs);
         // The sweep follows the news, which may show that another node has just adopted a callback.
-        if Instant::now() >= *next_sweep {
-            *next_sweep = Instant::now() + SWEEP_EVERY;
-            let lost = vanished(feed, &dispatcher);
+        if Instant::now() >= self.next_sweep {
+            self.next_sweep = Instant::now() + SWEEP_EVERY;
+            let lost = vanished(&driver.feed, &dispatcher);
             dispatcher.handle(now_ms, lost);
         }
-        let outputs = std::iter::from_fn(|| dispatcher.poll()).collect();
         let wait_ms = dispatcher.deadline().map(|at_ms| at_ms.saturating_sub(now_ms));
-        (outputs, wait_ms.map(Duration::from_millis))
+        self.deadline = wait_ms.map(|ms| now + Duration::from_millis(ms).min(SWEEP_EVERY));
     }
 
-    fn carry_out(&self, driver: &mut Driver, output: Output) {
+    fn poll(&mut self) -> Option<Output> {
+        self.queues.dispatcher.lock().poll()
+    }
+
+    fn carry_out(&mut self, driver: &mut Driver, output: Output) {
         match output {
             Output::Write(write) => driver.feed.write(write),
             Output::Order(call, order) => {
                 let call = CallId(call.0);
                 let shard = match order {
+                    // A callback has no call on any shard yet, so its id chooses one.
                     QueueOrder::CallBack(_) | QueueOrder::CallOff => {
-                        usize::from(call.0.to_le_bytes()[0]).checked_rem(self.shards.len())
+                        usize::from(call.0.to_le_bytes()[0]).checked_rem(driver.shards().len())
                     }
-                    _ => self.calls.shard_of(call),
+                    _ => self.queues.calls.shard_of(call),
                 };
                 if let Some(shard) = shard {
                     driver.order(shard, ComponentOrder::Queue(call, order));
                 }
             }
-            Output::Sign(sign) => {
-                for shard in 0..self.shards.len() {
-                    driver.order(shard, ComponentOrder::Sign(sign.clone()));
-                }
-            }
-            Output::Event(event) => telemetry::publish(&self.events, event),
+            Output::Sign(sign) => driver.order_all(|| ComponentOrder::Sign(sign.clone())),
+            Output::Event(event) => telemetry::publish(&self.queues.events, event),
         }
+    }
+
+    fn end_turn(&mut self) -> Pace {
+        if self.deadline.is_some() { Pace::Batched } else { Pace::Idle }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    async fn receive(&mut self) {
+        self.queues.inbox.woken().await;
     }
 }
 
