@@ -136,7 +136,7 @@ impl Assembly {
     /// Makes the way from the shards to the ports of all earlier subsystems.
     pub fn connect_ports(&mut self) -> anyhow::Result<()> {
         let all = std::mem::take(&mut self.ports);
-        self.add(Ports::new(&self.config, all));
+        self.put(Arc::new(Ports { all }));
         Ok(())
     }
 

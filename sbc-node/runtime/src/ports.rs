@@ -5,20 +5,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sbc_config::Config;
 use sbc_contract::call_id::CallId;
 use sbc_contract::media::{MediaId, MsrpStream, MsrpTerms};
-use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport, WAITING_ROOM};
+use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_contract::{Event, Input, InternalCall};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
-pub use sbc_record::peers::PeerKind;
-
-use crate::component::{Activation, Component};
 
 /// The calls that one component may watch.
 const WATCHED_MAX: usize = 1_000_000;
@@ -26,13 +21,8 @@ const WATCHED_MAX: usize = 1_000_000;
 /// A component as the shards see it. The methods run on the thread of a shard, so they must not wait. Each
 /// does nothing unless the component needs it.
 pub trait Port: Send + Sync {
-    /// The kind of the internal peers that it plays.
-    fn plays(&self) -> Option<PeerKind> {
-        None
-    }
-
-    /// Takes a SIP message for one of those peers; `false` if it is not running.
-    fn receive(&self, _shard: usize, _: &Flow, _: Bytes) -> bool {
+    /// Takes a SIP message if the component plays the internal peer at the flow's remote address.
+    fn receive(&self, _shard: usize, _: &Flow, _: &Bytes) -> bool {
         false
     }
 
@@ -52,31 +42,15 @@ pub trait Port: Send + Sync {
     fn relay_msrp(&self, _: MediaId, _: &[MsrpStream]) {}
 }
 
-/// The ports of a node, and the registry of its internal peers.
+/// The ports of a node, in the order of its subsystems.
 pub struct Ports {
-    all: Vec<Arc<dyn Port>>,
-    peers: ArcSwap<HashMap<SocketAddr, PeerKind>>,
-}
-
-fn peers_of(config: &Config) -> HashMap<SocketAddr, PeerKind> {
-    let bots = config.bots.iter().map(|bot| (bot.peer, PeerKind::Bot));
-    let centres = config.interconnect.centres.iter().map(|it| (it.peer, PeerKind::Centre));
-    let xmpp = config.xmpp.iter().map(|it| (it.peer, PeerKind::Xmpp));
-    // The core plays this one itself.
-    bots.chain(centres).chain(xmpp).chain([(WAITING_ROOM, PeerKind::Queue)]).collect()
+    pub(crate) all: Vec<Arc<dyn Port>>,
 }
 
 impl Ports {
-    pub(crate) fn new(config: &Config, all: Vec<Arc<dyn Port>>) -> Ports {
-        Ports { all, peers: ArcSwap::from_pointee(peers_of(config)) }
-    }
-
-    /// Gives a message to the peer at `flow.remote`; `false` if no component plays it.
+    /// Offers a message for the peer at `flow.remote` to the last port first; `false` if none takes it.
     pub fn send(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
-        // Only a bot has dialogs, which outlast its trunk.
-        let kind = self.peers.load().get(&flow.remote).copied().unwrap_or(PeerKind::Bot);
-        let port = self.all.iter().find(|port| port.plays() == Some(kind));
-        port.is_some_and(|port| port.receive(shard, flow, data))
+        self.all.iter().rev().any(|port| port.receive(shard, flow, &data))
     }
 
     pub fn event(&self, shard: usize, event: &Event) {
@@ -94,13 +68,6 @@ impl Ports {
 
     pub fn relay_msrp(&self, id: MediaId, streams: &[MsrpStream]) {
         self.all.iter().for_each(|port| port.relay_msrp(id, streams));
-    }
-}
-
-impl Component for Ports {
-    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let peers = Arc::new(peers_of(new));
-        Ok(Box::new(move || self.peers.store(peers)))
     }
 }
 

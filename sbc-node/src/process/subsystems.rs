@@ -60,7 +60,8 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("DNS", services::dns),
     real("services", services::for_calls),
     real("lookup of users", services::for_users),
-    // These serve calls from beside the core.
+    // These serve calls from beside the core. Bots stay first: their port takes the messages for any internal
+    // peer that no later port has.
     #[cfg(feature = "full")]
     real("bots", sbc_bot_subsystem::assemble),
     simulated("queues", queues::assemble),

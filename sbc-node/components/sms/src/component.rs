@@ -16,7 +16,7 @@ use sbc_config::Config;
 use sbc_config::interconnect::CentreConfig;
 use sbc_contract::net::Flow;
 use sbc_history::PersonalNumber;
-use sbc_runtime::ports::{PeerKind, Port};
+use sbc_runtime::ports::Port;
 use sbc_runtime::texts::WaitingTexts;
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
@@ -102,15 +102,11 @@ impl Sms {
 }
 
 impl Port for Sms {
-    fn plays(&self) -> Option<PeerKind> {
-        Some(PeerKind::Centre)
-    }
-
-    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+    fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
         let centres = self.centres.lock();
         let centre = centres.get(&flow.remote).filter(|it| it.settings.borrow().is_some());
         let Some(centre) = centre else { return false };
-        let _ = centre.inbox.try_send(Input::Sip(Origin { shard, flow: *flow }, data));
+        let _ = centre.inbox.try_send(Input::Sip(Origin { shard, flow: *flow }, data.clone()));
         true
     }
 }

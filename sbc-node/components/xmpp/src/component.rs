@@ -13,7 +13,7 @@ use sbc_config::xmpp::XmppConfig;
 use sbc_contract::net::Flow;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::Driver;
-use sbc_runtime::ports::{Origin, PeerKind, Port};
+use sbc_runtime::ports::{Origin, Port};
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::lasting_rows::LastingRows;
 use sbc_stream::Server;
@@ -66,13 +66,14 @@ fn settings(config: &XmppConfig) -> anyhow::Result<Settings> {
 }
 
 impl Port for Xmpp {
-    fn plays(&self) -> Option<PeerKind> {
-        Some(PeerKind::Xmpp)
-    }
-
-    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+    fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
         let Some(task) = self.task.get() else { return false };
-        let _ = task.inbox.try_send((flow.remote, Input::Sip(Origin { shard, flow: *flow }, data)));
+        if task.settings.borrow().iter().all(|(config, _)| config.peer != flow.remote) {
+            return false;
+        }
+        let _ = task
+            .inbox
+            .try_send((flow.remote, Input::Sip(Origin { shard, flow: *flow }, data.clone())));
         true
     }
 }

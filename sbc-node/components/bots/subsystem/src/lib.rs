@@ -22,12 +22,12 @@ use sbc_bot_types::{
 use sbc_bots::{Bot, Gateway, Ledger, NewCall, Path, Sbc, Speech};
 use sbc_cluster::Handle;
 use sbc_config::{Config, SpeechConfig, SpeechEngine};
-use sbc_contract::net::{Flow, INTERNAL};
+use sbc_contract::net::{Flow, INTERNAL, WAITING_ROOM};
 use sbc_contract::{ComponentOrder, Event, Input, InternalCall, WatchReport};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
-use sbc_runtime::ports::{PeerKind, Port, flow_of, name_call, send_to_core};
+use sbc_runtime::ports::{Port, flow_of, name_call, send_to_core};
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use tokio::runtime::Runtime;
@@ -71,13 +71,14 @@ impl Bots {
 }
 
 impl Port for Bots {
-    fn plays(&self) -> Option<PeerKind> {
-        Some(PeerKind::Bot)
-    }
-
-    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+    /// A bot's dialogs outlast its trunk, so the gateway takes every address that no other port has taken.
+    fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
+        // The core plays this peer itself.
+        if flow.remote == WAITING_ROOM {
+            return false;
+        }
         let Some(gateway) = self.gateway.get() else { return false };
-        gateway.receive(Path { shard, interface: flow.interface, peer: flow.remote }, data);
+        gateway.receive(Path { shard, interface: flow.interface, peer: flow.remote }, data.clone());
         true
     }
 
