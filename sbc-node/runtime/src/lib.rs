@@ -58,6 +58,7 @@ pub mod standby;
 pub mod switches;
 pub mod text_credit;
 pub mod texts;
+pub mod timers;
 pub mod users;
 pub mod versions;
 

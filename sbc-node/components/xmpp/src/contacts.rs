@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use sbc_runtime::timers::Timers;
+
 use crate::address::{Jid, Pair};
 use crate::availability::{Availability, Clients, Show};
 use crate::errors::status_of;
+use crate::pacer::Pacer;
 use crate::rows::{Contact, EndReason, Watcher};
 use crate::shared::Shared;
-use crate::timers::{Pacer, Timers};
 use crate::xml::Element;
 
 /// The id of our requests. An error without it is about the user's own presence.

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use sbc_contract::sip::Method;
+use sbc_runtime::timers::Timers;
 
 use crate::address::Pair;
 use crate::contract::Request;
 use crate::errors::{Condition, reply_to};
 use crate::shared::{STATUS_WITHIN, Shared};
 use crate::text::Text;
-use crate::timers::Timers;
 use crate::xml::Element;
 
 const WAITING_MAX: usize = 5_000;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_contract::sip::{self, HeaderName, Message, Method, Params};
 use sbc_runtime::ports::Origin;
+use sbc_runtime::timers::Timers;
 use sbc_table::Write;
 
 use crate::address::{Jid, Pair};
@@ -16,7 +17,6 @@ use crate::rows::{ERRAND_TTL, Errand, Notice, RemoteDialog, SubscriptionState, W
 use crate::shared::Shared;
 use crate::subscribers::Subscribers;
 use crate::text::Text;
-use crate::timers::Timers;
 
 /// Enough for a takeover, and less than the sender's timer F.
 const ANSWER_WITHIN_MS: u64 = 15_000;

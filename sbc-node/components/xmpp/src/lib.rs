@@ -28,6 +28,7 @@ mod gateway;
 mod intake;
 mod link;
 mod notifier;
+mod pacer;
 mod reader;
 mod rows;
 mod session;
@@ -36,7 +37,6 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 mod text;
-mod timers;
 mod xml;
 
 pub use component::assemble;

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use sbc_contract::sip::{HeaderName, Method};
+use sbc_runtime::timers::Timers;
 
 use crate::availability::{Clients, PIDF, pidf};
 use crate::contract::Request;
 use crate::rows::{Contact, EndReason, Watcher};
 use crate::shared::{STATUS_WITHIN, Shared};
-use crate::timers::Timers;
 
 const CSEQ_TICK_MS: u64 = 100;
 /// The wait before each NOTIFY. It keeps CSeq behind the clock, and the NOTIFY behind the response.

@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use sbc_base::backoff::Backoff;
 use sbc_contract::sip::{HeaderName, Message, Method};
+use sbc_runtime::timers::Timers;
 
 use crate::address::Pair;
 use crate::availability::{Availability, PIDF};
 use crate::contract::Request;
 use crate::errors::Condition;
+use crate::pacer::Pacer;
 use crate::rows::{Notice, RemoteDialog, Subscriber, SubscriptionState};
 use crate::shared::{STATUS_WITHIN, Shared};
-use crate::timers::{Pacer, Timers};
 use crate::xml::Element;
 
 /// The dialogs of a holder that has died count against their users' limits for this long.

@@ -16,6 +16,7 @@ use sbc_config::interconnect::PrepaidConfig;
 use sbc_contract::WallClock;
 use sbc_contract::call_id::CallId;
 use sbc_diameter::{PeerStatus, ServerRequest};
+use sbc_runtime::timers::Timers;
 use sbc_store::table::{RowNews, Table};
 
 use crate::calls::{Call, Calls};
@@ -66,8 +67,7 @@ pub struct Charger {
     due: BTreeSet<Key>,
     parked: BTreeSet<Key>,
     unrouted: BTreeSet<Key>,
-    timers: BTreeSet<(Instant, Key)>,
-    timer_of: BTreeMap<Key, Instant>,
+    timers: Timers<Key>,
     /// The sessions that wait to see whether their calls go on somewhere, since the record was first missed.
     absent_since: BTreeMap<Key, Instant>,
     /// The open requests in the rows of other nodes, each with its attempt and the time at which it was first seen.
@@ -101,8 +101,7 @@ impl Charger {
             due: BTreeSet::new(),
             parked: BTreeSet::new(),
             unrouted: BTreeSet::new(),
-            timers: BTreeSet::new(),
-            timer_of: BTreeMap::new(),
+            timers: Timers::default(),
             absent_since: BTreeMap::new(),
             foreign_requests: BTreeMap::new(),
             lease: Lease::Held,
@@ -128,14 +127,12 @@ impl Charger {
         for input in inputs {
             self.take(input);
         }
-        let expired = self.timers.iter().take_while(|(at, _)| *at <= now.at);
-        self.due.extend(expired.map(|(_, key)| Arc::clone(key)));
+        self.due.extend(std::iter::from_fn(|| self.timers.pop_due(now.at)));
         while let Some(key) = self.due.pop_first() {
             self.visit(cluster, &key);
         }
         self.forget_ended_calls();
-        debug_assert_eq!(self.timers.len(), self.timer_of.len());
-        debug_assert!(self.absent_since.len() <= self.timers.len());
+        debug_assert!(self.absent_since.len() <= self.timers.count());
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -145,8 +142,10 @@ impl Charger {
     pub fn deadline(&self) -> Option<Instant> {
         let is_polling = !self.parked.is_empty() || !self.unrouted.is_empty();
         let poll = is_polling.then(|| self.now.at + AGAIN);
-        let timer = self.timers.first().map(|(at, _)| *at);
-        [poll, timer, self.ended.front().map(|(at, _)| *at)].into_iter().flatten().min()
+        [poll, self.timers.deadline(), self.ended.front().map(|(at, _)| *at)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The number of this node's sessions.
@@ -312,12 +311,9 @@ impl Charger {
     }
 
     fn set_timer(&mut self, key: &Key, at: Option<Instant>) {
-        if let Some(former) = self.timer_of.remove(key) {
-            self.timers.remove(&(former, key.clone()));
-        }
-        if let Some(at) = at {
-            self.timer_of.insert(key.clone(), at);
-            self.timers.insert((at, key.clone()));
+        match at {
+            Some(at) => self.timers.set(key, at),
+            None => self.timers.cancel(key),
         }
     }
 
@@ -328,9 +324,7 @@ impl Charger {
                 continue;
             }
             let is_waiting = |key: &Key| {
-                self.own.contains_key(key)
-                    || self.parked.contains(key)
-                    || self.timer_of.contains_key(key)
+                self.own.contains_key(key) || self.parked.contains(key) || self.timers.is_set(key)
             };
             if self.sessions.find(Link::Call(id)).any(is_waiting) {
                 self.ended.push_back((self.now.at + ENDED_CALL_STAYS, id));

@@ -48,7 +48,7 @@ impl Charger {
         self.sessions.set(key, session.map(links_of).unwrap_or_default());
         let has_ended = session.is_none_or(|session| session.ended_ms().is_some());
         let is_here = session.and_then(|session| self.calls.of(session)).is_some_and(Call::is_here);
-        if has_ended || is_here || !self.timer_of.contains_key(key) {
+        if has_ended || is_here || !self.timers.is_set(key) {
             self.absent_since.remove(key);
         }
         if let Some(entry) = entry {
