@@ -57,6 +57,7 @@ impl Calls {
     pub(crate) fn admit_incoming(&mut self, tag: &Arc<str>) -> Option<Inbox> {
         let inbox = self.admit(tag, Some(Arc::clone(tag)))?;
         self.keys.insert(Arc::clone(tag), Arc::clone(tag));
+        self.assert_indexed(tag);
         Some(inbox)
     }
 
@@ -79,6 +80,7 @@ impl Calls {
         let tag = if message.is_request() { Some(message.from_tag()) } else { message.to_tag() };
         let key = tag.and_then(|tag| self.keys.get(tag)).map(|key| &**key);
         let key = key.or_else(|| message.call_id().ok())?;
+        self.assert_indexed(key);
         let call = self.all.get_mut(key)?;
         let is_answer = matches!(message.status(), Some(200..300))
             && message.cseq().is_ok_and(|cseq| cseq.method == "INVITE");
@@ -149,6 +151,19 @@ impl Calls {
         {
             self.keys.remove(&tag);
         }
+        self.assert_indexed(key);
+    }
+
+    /// Checks in debug builds that the index of tags agrees with the call that has this key.
+    fn assert_indexed(&self, key: &str) {
+        debug_assert!(self.keys.len() <= self.all.len(), "a tag has outlasted its call");
+        debug_assert!(
+            match self.all.get(key).and_then(|call| call.tag.as_ref()) {
+                Some(tag) => self.keys.get(tag).is_some_and(|indexed| **indexed == *key),
+                None => true,
+            },
+            "the tag of a call does not lead to that call"
+        );
     }
 }
 

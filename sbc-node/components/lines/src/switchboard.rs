@@ -151,6 +151,7 @@ impl Switchboard {
         for line in take(&mut self.changed) {
             self.settle(now, cluster.has_lease(), line);
         }
+        debug_assert!(self.deadline().is_none_or(|at| at > now), "a timer is still due");
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -326,6 +327,7 @@ impl Switchboard {
     ) {
         work.claims.compare(now, &row);
         let appearances: Arc<[Appearance]> = work.claims.wanted_row(self.node, &row).into();
+        debug_assert!(is_one_to_one(&appearances), "{line} would get {appearances:?}");
         if appearances == row {
             return work.claims.are_written();
         }
@@ -341,4 +343,10 @@ impl Switchboard {
             self.timers.insert((now + RETRY, line.clone()));
         }
     }
+}
+
+/// Whether each index of a sorted row has one holder, and each holder one index.
+fn is_one_to_one(row: &[Appearance]) -> bool {
+    let holders: BTreeSet<Holder> = row.iter().map(|it| it.holder).collect();
+    holders.len() == row.len() && row.is_sorted_by(|one, next| one.index < next.index)
 }

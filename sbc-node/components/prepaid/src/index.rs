@@ -45,6 +45,11 @@ impl<K: Clone + Ord> Index<K> {
         from.take_while(move |(own, _)| *own == link).filter_map(|(_, key)| key.as_ref())
     }
 
+    /// The number of keys.
+    pub(crate) fn len(&self) -> usize {
+        self.links.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }

@@ -72,6 +72,8 @@ impl Turns {
         {
             self.release(&key);
         }
+        debug_assert_eq!(self.held.len(), self.given.len(), "a lane is held without a message");
+        debug_assert!(self.busy.len() <= self.given.len(), "a released message fills the window");
         if self.busy.len() >= window {
             return None;
         }

@@ -228,6 +228,10 @@ impl Follower {
         let Ok((changes, premises)) = tokio::task::spawn_blocking(work).await else {
             return tracing::error!("changed presence rules are not applied");
         };
+        debug_assert!(
+            premises.until_ms.len() <= premises.spellings.len(),
+            "deleted rules have a timer"
+        );
         self.premises = premises;
         let changes = Arc::new(changes);
         for shard in 0..driver.shards().len() {

@@ -76,6 +76,15 @@ impl Rows {
             self.bytes += self.documents.value(&key).map_or(0, Bytes::len);
             aors.extend(aor_of(&key));
         }
+        // The sum is counted again only when that costs no more than the update.
+        if news.are_all || self.documents.is_empty() {
+            let sizes = self.documents.rows().map(|(_, Text(text))| text.len());
+            debug_assert_eq!(
+                self.bytes,
+                sizes.sum::<usize>(),
+                "the size of the documents is wrong"
+            );
+        }
         aors
     }
 

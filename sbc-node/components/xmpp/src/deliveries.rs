@@ -77,6 +77,8 @@ impl Deliveries {
         while let Some(tag) = self.timers.pop_due(shared.now) {
             self.take_response(shared, &tag, 504);
         }
+        debug_assert_eq!(self.by_tag.len(), self.waiting.len(), "each pair has one open MESSAGE");
+        debug_assert_eq!(self.by_tag.len(), self.timers.count(), "a MESSAGE has no timer");
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

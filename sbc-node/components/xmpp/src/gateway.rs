@@ -92,6 +92,10 @@ impl Gateway {
             session.work(&mut self.shared);
         }
         self.flush();
+        debug_assert!(
+            self.role.session().is_none() || turn.standing.has_lease,
+            "it is connected without a lease"
+        );
         debug_assert!(self.deadline().is_none_or(|at| at > turn.now.at), "a timer is still due");
     }
 

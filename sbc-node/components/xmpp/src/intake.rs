@@ -151,6 +151,8 @@ impl Intake {
             };
             self.answer(shared, &name, 504);
         }
+        debug_assert_eq!(self.pending.len(), self.timers.count(), "a request has no timer");
+        debug_assert!(self.by_row.len() <= self.pending.len(), "a row has lost its request");
     }
 
     /// Answers all requests that wait, and refuses further ones.

@@ -132,7 +132,22 @@ impl Charger {
             self.visit(cluster, &key);
         }
         self.forget_ended_calls();
-        debug_assert!(self.absent_since.len() <= self.timers.count());
+        self.assert_invariants();
+    }
+
+    /// Compares only sizes, so that a turn does not look at all sessions. `visit` checks the single ones.
+    fn assert_invariants(&self) {
+        let local = self.own.len() + self.taken.len();
+        debug_assert!(self.sessions.len() >= local, "the index lacks a session");
+        debug_assert!(
+            self.sessions.len() <= local + self.rows.len(),
+            "the index keeps a former session"
+        );
+        debug_assert!(self.absent_since.len() <= self.timers.count(), "a wait has no timer");
+        debug_assert!(
+            self.lease != Lease::Held || self.parked.is_empty(),
+            "a session waits for a lease that is held"
+        );
     }
 
     pub fn poll(&mut self) -> Option<Output> {

@@ -11,7 +11,7 @@ use super::{AGAIN, Charger, Key, Lease};
 use crate::calls::Call;
 use crate::contract::{Cluster, Output};
 use crate::index::Link;
-use crate::session::Session;
+use crate::session::{Session, key_of};
 
 /// A leg that a transfer moves belongs to no call for a moment.
 const ABSENT_MAX: Duration = Duration::from_secs(1);
@@ -52,6 +52,9 @@ impl Charger {
             self.absent_since.remove(key);
         }
         if let Some(entry) = entry {
+            debug_assert_eq!(key_of(&entry.session.id), &**key, "a session has another's key");
+            debug_assert_eq!(entry.session.owner, self.node, "it runs another node's session");
+            debug_assert!(!self.taken.contains_key(key), "a session is both own and taken");
             self.own.insert(key.clone(), entry);
         }
     }
@@ -290,6 +293,7 @@ impl Charger {
         if self.rows.value(key) != session.map(Row::encode).as_ref()
             && self.writing.insert(key.clone())
         {
+            debug_assert_eq!(self.lease, Lease::Held, "it writes without a lease");
             self.out.push_back(Output::Write(self.rows.swap(key, session)));
         }
     }

@@ -88,6 +88,15 @@ impl Dispatcher {
                 self.change_claim(claimed, Caller::lose_claim);
             }
         }
+        debug_assert!(
+            next.calls.iter().all(|it| next
+                .calls
+                .iter()
+                .filter(|other| other.call == it.call)
+                .count()
+                == 1),
+            "the row of {agent:?} has a call twice"
+        );
         if next == row {
             return self.drop_edits(agent, edits);
         }
@@ -113,6 +122,7 @@ impl Dispatcher {
         }
         let mut claims = Vec::new();
         for call in self.engagements.get(agent).into_iter().flatten() {
+            debug_assert!(self.calls.contains_key(call), "{call:?} has left, and keeps {agent:?}");
             match role_in(call) {
                 Some(Role::Claimed) if self.caller(*call).is_some_and(Caller::is_claiming) => {
                     claims.push(*call);
