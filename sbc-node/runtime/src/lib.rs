@@ -8,7 +8,7 @@
 //! …            the other subsystems, one module each
 //! in_force     the configuration in force; `sources` has the texts that it was loaded from
 //! assembly     a node while its subsystems are added
-//! driver       the turns of a machine without I/O
+//! driver       the loop that runs a machine without I/O; `timers` keeps a machine's deadlines
 //! ports        the way from the shards to the components
 //! component    the trait
 //! ```

@@ -8,6 +8,20 @@
 //!
 //! [`Gateway`] is a state machine without I/O, one for each centre on each node. All that must last is in rows,
 //! so the next holder of the bind goes on where the last one has stopped. Only `driver.rs` has sockets and tasks.
+//!
+//! Any gateway accepts an SMS by writing its row. The holder, which has claimed the bind by compare-and-set, does
+//! everything else. An SMS is written to its next row before it leaves the previous one, and is confirmed only
+//! then. So a node may die between any two writes: that can repeat an SMS, but never loses it.
+//!
+//! A holder without a lease begins no further write. The log does not fence a write that is already open, which
+//! may still repeat a part. That write cannot undo a receipt, because each receipt has its own row.
+//!
+//! The core checks the rates of an SMS, and gives the gateway its `TextSender`: the owner, the payer and the
+//! route's centres. So the holder can move a row to another centre, refund it and write its CDR without the core.
+//! A holder that cannot bind does these things, and delivers receipts, before it gives up its claim.
+//!
+//! `intake.rs` accepts an SMS, `submits.rs` has the rules for the centre's responses, and `parts.rs` joins the
+//! parts of a long SMS.
 
 mod component;
 mod contract;

@@ -6,6 +6,10 @@
 //!                   schema      the shards ◀─ compile ◀─ follower
 //! ```
 //!
+//! Each document is a row, and every node compiles the rows into rules for its shards. No subscription stores
+//! a decision: `authorization.rs` of `sbc-presence` applies the rules to each presence document on its way into a
+//! NOTIFY. So takeovers and resource lists need no code for rules.
+//!
 //! `server`, `store`, `follower` and `component` do the I/O. All others are pure functions of texts.
 
 mod address;

@@ -14,6 +14,12 @@
 //! ```
 //!
 //! A *user* is on the side of SIP, and a *contact* on that of XMPP. Only `driver.rs` has sockets and tasks.
+//! Like the SMS gateway, this one chooses its holder by the `Claim` of `sbc-table`, and connects by the
+//! `Connection` of `sbc-stream`. Each stanza is parsed separately, with `rxml`, so no user can end the stream.
+//!
+//! To the core the gateway is a subscriber and a notifier like any other peer, so presence has no code for XMPP.
+//! A phone's subscription is served by the node that received its latest SUBSCRIBE, because the core's dialogs
+//! are on that node. A contact's subscription is a row without a dialog, and each new holder begins a new dialog.
 
 mod address;
 mod availability;
