@@ -107,6 +107,8 @@ fix: ## format, and apply what clippy can
 sim: build-deps ## many seeds of the simulations of calls under faults, of SMS and of Raft (FIRST_SEED, SEEDS; SEED=n replays one)
 	SEEDS=$(or $(SEEDS),20000) $(SIM) calls_survive
 	SEEDS=$(or $(SEEDS),20000) $(SIM) no_agent_idles
+	SEEDS=$(or $(SEEDS),20000) $(SIM) an_appearance_has_one_holder
+	SEEDS=$(or $(SEEDS),20000) $(SIM) one_node_has_the_xmpp
 	SEEDS=$(or $(SEEDS),20000) $(SIM) no_accepted_text
 	SEEDS=$(or $(SEEDS),20000) $(SIM) the_sum_that_is_charged
 	SEEDS=$(or $(SEEDS),2000) $(SIM) invariants_hold

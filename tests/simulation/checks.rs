@@ -250,12 +250,21 @@ impl World {
             if process.prepaid.iter().any(|prepaid| !prepaid.is_idle()) {
                 return found(Kind::Leftover, "has credit sessions");
             }
+            if process.lines.iter().any(|lines| !lines.read(|board| board.is_idle())) {
+                return found(Kind::Leftover, "has appearances that are not idle");
+            }
             digests.insert(handle.read(|tables| tables.digest()));
         }
         if self.plan.floats()
             && let Some(address) = network::all_floating().find(|a| self.holder_of(*a).is_none())
         {
             return Some((Kind::NotWhole, format!("no machine has {address}")));
+        }
+        if self.plan.has_xmpp && !self.has_one_xmpp_connection() {
+            return Some((
+                Kind::NotWhole,
+                "the XMPP server has no connection, or several".to_owned(),
+            ));
         }
         if let Some(found) = self.unsettled_version() {
             return Some(found);
@@ -275,6 +284,7 @@ impl World {
         if !self.registrants.iter().all(Registrant::is_over) {
             self.report.violation(Kind::WrongBinding, None, "a phone never gets its 200");
         }
+        self.check_messages();
         self.check_time_of_day();
         self.mark_certificates();
         let cdrs = self.all_cdrs();

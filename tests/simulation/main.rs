@@ -22,6 +22,7 @@
 //! the callers and agents of call queues, and their checks. `membership` is the operator who replaces members,
 //! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `prepaid` is a charging server,
 //! with the checks of its sums. `addresses` changes the members' addresses, and has the peers' ARP cache.
+//! `shared_line` has the phones of a shared line, and `xmpp` an XMPP server, each with its checks.
 //! `texts` is a simulation of its own, of SMS.
 
 mod addresses;
@@ -49,6 +50,7 @@ mod registrant;
 mod relay;
 mod report;
 mod shards;
+mod shared_line;
 mod sockets;
 mod story;
 mod system_calls;
@@ -57,6 +59,7 @@ mod transactions;
 mod wire;
 mod witness;
 mod world;
+mod xmpp;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -66,7 +69,8 @@ use std::time::Duration;
 
 use clock::Dice;
 use plan::{
-    ADDRESS_SEEDS, Bug, CARRIER_SEEDS, CENTRE_SEEDS, LOG_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS,
+    ADDRESS_SEEDS, Bug, CARRIER_SEEDS, CENTRE_SEEDS, LINE_SEEDS, LOG_SEEDS, PREPAID_SEEDS, Plan,
+    QUEUE_SEEDS, XMPP_SEEDS,
 };
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
@@ -77,6 +81,8 @@ const USUAL_SEEDS: u64 = 200;
 const USUAL_QUEUE_SEEDS: u64 = 16;
 const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
+const USUAL_LINE_SEEDS: u64 = 12;
+const USUAL_XMPP_SEEDS: u64 = 12;
 const USUAL_CARRIER_SEEDS: u64 = 24;
 const USUAL_LOG_SEEDS: u64 = 20;
 const USUAL_ADDRESS_SEEDS: u64 = 32;
@@ -206,6 +212,31 @@ fn calls_survive_faults_with_credit_and_no_second_is_charged_twice() {
 }
 
 #[test]
+fn an_appearance_has_one_holder_and_is_idle_after_its_call() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_LINE_SEEDS);
+    let marks = play_without_violations(LINE_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_LINE_SEEDS {
+        assert_reached(&marks, &Mark::OF_LINES);
+    }
+}
+
+#[test]
+fn one_node_has_the_xmpp_connection_and_delivers_each_accepted_message() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_XMPP_SEEDS);
+    let marks = play_without_violations(XMPP_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_XMPP_SEEDS {
+        assert_reached(&marks, &Mark::OF_XMPP);
+        assert!(marks[&Mark::MessageDelivered] > 8 * count, "few messages were accepted");
+    }
+}
+
+#[test]
 fn calls_survive_faults_of_links_and_no_node_stays_drained() {
     if variable("SEED").is_some() {
         return;
@@ -272,7 +303,7 @@ fn play_without_violations(first: u64, count: u64) -> BTreeMap<Mark, u64> {
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in (0..8).chain([QUEUE_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS]) {
+    for seed in (0..8).chain([QUEUE_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS, LINE_SEEDS, XMPP_SEEDS]) {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);
@@ -298,6 +329,7 @@ fn the_checks_find_planted_bugs() {
         (Bug::BlockedPorts, QUEUE_SEEDS, vec![Kind::CallerLost]),
         (Bug::QueueOfEachNode, QUEUE_SEEDS, vec![Kind::Overtaken, Kind::ConnectedTwice]),
         (Bug::IdleTier, CENTRE_SEEDS, vec![Kind::AgentIdles]),
+        (Bug::LineOfEachNode, LINE_SEEDS, vec![Kind::AppearanceShared]),
         (Bug::AnnouncesOnce, ADDRESS_SEEDS, vec![Kind::Silence]),
     ] {
         let seeds = first..first + 200;

@@ -125,12 +125,16 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
     };
     let [outside, inside] = [OUTSIDE, INSIDE].map(listen);
     let [carrier, pbx] = [OUTSIDE, INSIDE].map(network::peer);
-    let queue_routes = match plan.agents {
-        0 => "",
-        _ => concat!(
+    let has_users = plan.agents > 0 || plan.has_shared_line;
+    let more_routes = if has_users {
+        concat!(
             r#", { ruri = "3", target = "pbx" }, { ruri = "+49", target = "carrier" }"#,
             r#", { ruri = ["6", "7", "user"], target = "phones" }"#
-        ),
+        )
+    } else if plan.has_xmpp {
+        crate::xmpp::ROUTE
+    } else {
+        ""
     };
     let mut text = format!(
         r#"node = {{ name = "n{number}", shards = {shards} }}
@@ -140,7 +144,7 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
           {{ name = "outside", listen = {outside:?}, media = {{ ports = "10000-59999" }} }},
           {{ name = "inside", listen = {inside:?}, media = {{ ports = "10000-59999" }} }},
         ]
-        route = [{{ ruri = "1", target = "pbx" }}, {{ ruri = "2", target = "pbx" }}{queue_routes}]
+        route = [{{ ruri = "1", target = "pbx" }}, {{ ruri = "2", target = "pbx" }}{more_routes}]
         [[trunk]]
         name = "carrier"
         interface = "outside"
@@ -160,7 +164,13 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
     if plan.agents > 0 {
         text += &plan.cast.configuration(plan.bug);
     }
-    if plan.registrants > 0 || plan.agents > 0 {
+    if plan.has_shared_line {
+        text += &crate::shared_line::configuration();
+    }
+    if plan.has_xmpp {
+        text += crate::xmpp::TRUNK;
+    }
+    if plan.registrants > 0 || has_users {
         text += "[[trunk]]\nname = \"phones\"\ninterface = \"outside\"\n[registrar]\n\
                  trunk = \"phones\"\ndomains = \"example.com\"\nauth = false\nkeepalive = \"off\"\n";
     }

@@ -343,8 +343,12 @@ impl Phone {
 
     /// §12.2.2. Two nodes may each have answered a copy of the INVITE, though only one answer has arrived.
     fn is_of_other_dialog(&self, request: &Message) -> bool {
-        let has_tag = |tag: &str| self.to.contains(&format!(";tag={tag}"));
-        self.state == State::Talking && !request.tag("From").is_some_and(has_tag)
+        self.state == State::Talking
+            && !request.tag("From").is_some_and(|tag| self.has_peer_tag(tag))
+    }
+
+    pub(crate) fn has_peer_tag(&self, tag: &str) -> bool {
+        self.to.contains(&format!(";tag={tag}"))
     }
 
     fn take_cancel(&mut self, cancel: &Message) -> u16 {

@@ -26,6 +26,10 @@ pub(crate) const CENTRE_SEEDS: u64 = 2_500_000_000;
 const BRIEF_MAX: Duration = ms(2_000);
 /// The seeds from this one on have prepaid calls, and no queue.
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
+/// The seeds from this one on have floating addresses, a shared line, and no other calls.
+pub(crate) const LINE_SEEDS: u64 = 3_500_000_000;
+/// The seeds from this one on have floating addresses, messages to XMPP, and no calls.
+pub(crate) const XMPP_SEEDS: u64 = 3_750_000_000;
 /// The seeds from this one on have floating addresses, and devices that lose their carrier.
 pub(crate) const CARRIER_SEEDS: u64 = 4_000_000_000;
 /// The seeds from this one on have floating addresses, and a small MTU or a forked log as their only fault.
@@ -224,6 +228,8 @@ pub(crate) enum Bug {
     DoublesCdrs,
     /// The dispatchers of the call queue do not share their rows.
     QueueOfEachNode,
+    /// The switchboards of the shared line do not share their rows.
+    LineOfEachNode,
     /// The second tier of a queue gets no caller.
     IdleTier,
     /// An address is announced only when it is taken.
@@ -257,6 +263,8 @@ pub(crate) struct Plan {
     /// The run lasts until all callers are served and all timers have run out, and then checks what is left.
     pub(crate) runs_out: bool,
     pub(crate) is_prepaid: bool,
+    pub(crate) has_shared_line: bool,
+    pub(crate) has_xmpp: bool,
     /// The error of each machine's wall clock at the start, and the size of a step.
     pub(crate) wall_errors_ms: Vec<i64>,
     pub(crate) step_ms: i64,
@@ -416,22 +424,26 @@ impl Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
             LOG_SEEDS..ADDRESS_SEEDS => (8, &[0], &[3, 3, 3, 4, 5]),
             CARRIER_SEEDS..LOG_SEEDS | ADDRESS_SEEDS.. => (8, &[0, 0, 1, 2], &[3, 3, 3, 4]),
-            ..ROUGH_SEEDS | PREPAID_SEEDS..CARRIER_SEEDS => {
+            ..ROUGH_SEEDS | PREPAID_SEEDS..LINE_SEEDS => {
                 (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5])
             }
             ROUGH_SEEDS..QUEUE_SEEDS => (48, &[3, 4, 4], &[3]),
             QUEUE_SEEDS..CENTRE_SEEDS => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
             CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
+            LINE_SEEDS..CARRIER_SEEDS => (0, &[2, 3, 4], &[3, 3, 3, 4]),
         };
         let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
         let has_own_fault = seed >= CARRIER_SEEDS;
+        let has_shared_line = (LINE_SEEDS..XMPP_SEEDS).contains(&seed);
+        let has_xmpp = (XMPP_SEEDS..CARRIER_SEEDS).contains(&seed);
+        let has_own_load = has_shared_line || has_xmpp;
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
-            12..24 if !has_own_fault => Failover::Reinvite,
+            12..24 if !has_own_fault && !has_own_load => Failover::Reinvite,
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
-        let is_prepaid = (PREPAID_SEEDS..CARRIER_SEEDS).contains(&seed);
+        let is_prepaid = (PREPAID_SEEDS..LINE_SEEDS).contains(&seed);
         let has_queues = (QUEUE_SEEDS..PREPAID_SEEDS).contains(&seed);
         let agents = if has_queues { dice.pick(&[1, 1, 2, 3]) } else { 0 };
         let founders = dice.pick(sizes);
@@ -443,7 +455,8 @@ impl Plan {
         // Callers know only the addresses of the founders, unless those float.
         let rotates = floats && !is_brief && !has_own_fault && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
-        let wants_outage = agents == 0 && !has_own_fault && script.dice.percent(10);
+        let wants_outage =
+            agents == 0 && !has_own_fault && !has_own_load && script.dice.percent(10);
         if seed >= ADDRESS_SEEDS {
             script.add_fault_of_addresses();
         } else if seed >= LOG_SEEDS {
@@ -471,10 +484,11 @@ impl Plan {
         if dice.percent(30) {
             wall_errors_ms[dice.index(witnesses.len())] = dice.pick(&WALL_ERRORS_MS);
         }
-        let has_changes = agents == 0 && !is_prepaid && dice.percent(12);
+        let has_changes = agents == 0 && !is_prepaid && !has_own_load && dice.percent(12);
         // The documents of the changes have no registrar, and no binding can expire at its time if all
         // clocks are wrong.
-        let may_register = floats && !has_changes && !outage.is_some_and(|it| it.loses_year);
+        let may_register =
+            floats && !has_changes && !has_own_load && !outage.is_some_and(|it| it.loses_year);
         let mut plan = Plan {
             bug: None,
             witnesses,
@@ -495,6 +509,8 @@ impl Plan {
             is_brief,
             runs_out: !is_brief || dice.percent(4),
             is_prepaid,
+            has_shared_line,
+            has_xmpp,
             wall_errors_ms,
             step_ms: dice.pick(&WALL_ERRORS_MS),
             year_error_ms: dice.pick(&YEAR_ERRORS_MS),

@@ -17,6 +17,7 @@ use sbc_edge::shard::shards::Shards as ShardHandles;
 use sbc_node::process::subsystems::{SUBSYSTEMS, Subsystem};
 use sbc_prepaid::Prepaid;
 use sbc_runtime::Assembly;
+use sbc_runtime::lines::Lines;
 use sbc_runtime::queues::Queues;
 use sbc_runtime::replication::{self, Replication};
 use sbc_store::replicated_call;
@@ -73,6 +74,7 @@ pub(crate) struct Process {
     /// `None` until the start is finished.
     pub(crate) queues: Option<Arc<Queues>>,
     pub(crate) prepaid: Option<Arc<Prepaid>>,
+    pub(crate) lines: Option<Arc<Lines>>,
     /// The version that the shards have; 0 for the node's file.
     running_version: u64,
     file: Arc<File>,
@@ -108,11 +110,17 @@ fn assemble(node: &mut Assembly, subsystem: &Subsystem, kernel: &Kernel, bug: Op
         }
         "cluster" => join(node, kernel, bug),
         "transport" => node.put(node.config.transport_settings()),
-        "queues" if bug == Some(Bug::QueueOfEachNode) => {
+        name if shares_no_rows(name, bug) => {
             let member = node.member.take();
-            (subsystem.assemble)(node).expect("queues");
+            (subsystem.assemble)(node).expect(name);
             node.member = member;
         }
+        "XMPP" => {
+            node.put(crate::xmpp::CONNECT);
+            (subsystem.assemble)(node).expect("XMPP");
+        }
+        // A witness has no users, and most seeds have no shared line.
+        "shared lines" if node.config.presence.is_none() => {}
         // Its task would change the runs of all other seeds.
         "prepaid calls" if node.config.interconnect.prepaid.is_none() => {}
         "prepaid calls" => {
@@ -122,6 +130,13 @@ fn assemble(node: &mut Assembly, subsystem: &Subsystem, kernel: &Kernel, bug: Op
         name if subsystem.is_simulated => (subsystem.assemble)(node).expect(name),
         _ => {}
     }
+}
+
+fn shares_no_rows(subsystem: &str, bug: Option<Bug>) -> bool {
+    matches!(
+        (subsystem, bug),
+        ("queues", Some(Bug::QueueOfEachNode)) | ("shared lines", Some(Bug::LineOfEachNode))
+    )
 }
 
 /// Starts a member on the simulated disk and devices.
@@ -181,6 +196,7 @@ impl Process {
             versions: ClusterVersions::new(replication.handle.clone()),
             queues: None,
             prepaid: None,
+            lines: None,
             running_version: 0,
             file: Arc::clone(file),
             kernel: kernel.clone(),
@@ -268,6 +284,7 @@ impl Process {
         node.start();
         self.queues = node.find();
         self.prepaid = node.find();
+        self.lines = node.find();
     }
 
     fn core_config(&self, config: &Config) -> Arc<sbc_contract::Config> {

@@ -75,6 +75,14 @@ pub(crate) enum Kind {
     ChargedTwice,
     /// A charge differs from the CDR, though nothing has failed.
     WrongCharge,
+    /// A phone gets an appearance of a shared line that another phone holds.
+    AppearanceShared,
+    /// An answered call loses its appearance.
+    AppearanceLost,
+    /// A node uses its connection to the XMPP server after another node has connected.
+    TwoConnections,
+    /// A MESSAGE gets 200 and does not reach the XMPP server, or a whole cluster refuses it.
+    MessageLost,
     Panic,
 }
 
@@ -170,6 +178,16 @@ pub(crate) enum Mark {
     /// A fault has taken the end of a session, or a part of its time.
     ChargeOfFault,
     SlowCreditAnswer,
+    SeizureRefused,
+    /// A phone gets a dial tone without an appearance, because its node lacks a majority.
+    SeizureUndecided,
+    /// A call keeps its appearance on another node.
+    AppearanceAfterMove,
+    XmppTakeover,
+    MessageDelivered,
+    /// The next holder of the connection has sent a message again that lacked its confirmation.
+    MessageRepeated,
+    MessageRefused,
 }
 
 impl Mark {
@@ -186,6 +204,10 @@ impl Mark {
     ];
     pub(crate) const OF_PREPAID: [Mark; 3] =
         [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
+    pub(crate) const OF_LINES: [Mark; 3] =
+        [Mark::SeizureRefused, Mark::SeizureUndecided, Mark::AppearanceAfterMove];
+    pub(crate) const OF_XMPP: [Mark; 4] =
+        [Mark::XmppTakeover, Mark::MessageDelivered, Mark::MessageRepeated, Mark::MessageRefused];
     pub(crate) const OF_QUEUES: [Mark; 3] =
         [Mark::Served, Mark::ServedAfterMove, Mark::CallerGivesUp];
     pub(crate) const OF_CENTRES: [Mark; 14] = [

@@ -75,7 +75,8 @@ impl World {
         let of_centre = self.centre.name_of(call_id);
         let name = match found {
             Some((call, phone)) => &self.calls[call].phones[phone].name,
-            None if message.method() == "REGISTER" => call_id,
+            None if matches!(message.method(), "REGISTER" | "MESSAGE") => call_id,
+            None if self.plan.has_shared_line => call_id,
             None => of_centre.as_deref().unwrap_or("pbx"),
         };
         let call = found.map(|(call, _)| call).or(Call::number_in(message));
@@ -160,6 +161,10 @@ impl World {
         {
             self.calls[call].ring(message);
             self.advance(call);
+        } else if self.plan.has_shared_line {
+            self.reach_shared_line(message);
+        } else if self.plan.has_xmpp {
+            self.reach_sender(message);
         } else {
             self.reach_centre(message);
         }
@@ -193,12 +198,25 @@ impl World {
         self.travel(call, line(name, message), datagram(from, destination(message), message));
     }
 
+    /// The same for a message whose Request-URI has a domain instead of the SBC's address.
+    pub(crate) fn send_datagram_to(
+        &mut self,
+        sbc: IpAddr,
+        (name, from): (&str, SocketAddr),
+        message: &Message,
+    ) {
+        self.travel(
+            None,
+            format!("{name} -> {sbc}  {}", title(message)),
+            datagram(from, sbc, message),
+        );
+    }
+
     pub(crate) fn advance_registrant(&mut self, number: usize) {
         self.registrants[number].advance();
         for message in std::mem::take(&mut self.registrants[number].transactions.sent) {
             let phone = &self.registrants[number];
-            let text = format!("{} -> {}  {}", phone.name, phone.sbc(), title(&message));
-            self.travel(None, text, datagram(phone.address, phone.sbc(), &message));
+            self.send_datagram_to(phone.sbc(), (&phone.name.clone(), phone.address), &message);
         }
         self.wake(Party::Registrant(number), self.registrants[number].deadline());
     }

@@ -22,8 +22,10 @@ use crate::process::Arrival;
 use crate::queue::Centre;
 use crate::registrant::Registrant;
 use crate::report::Report;
+use crate::shared_line::SharedLine;
 use crate::story::tell;
 use crate::transactions::TIMEOUT;
+use crate::xmpp::Sender;
 
 /// The time after a fault or its cure by which audio is back.
 pub(crate) const GRACE: Duration = ms(2_200);
@@ -47,6 +49,8 @@ pub(crate) enum Party {
     Registrant(usize),
     Connections,
     Centre,
+    SharedLine,
+    Sender,
 }
 
 pub(crate) enum Event {
@@ -79,6 +83,8 @@ pub(crate) struct World {
     pub(crate) calls: Vec<Call>,
     pub(crate) registrants: Vec<Registrant>,
     pub(crate) centre: Centre,
+    pub(crate) shared_line: SharedLine,
+    pub(crate) sender: Sender,
     pub(crate) connections: Connections,
     pub(crate) ailments: Ailments,
     pub(crate) arp_cache: ArpCache,
@@ -117,6 +123,8 @@ impl World {
                 .map(|n| Registrant::new(n, &plan, dice.fork()))
                 .collect(),
             centre: Centre::new(&plan, Dice(!dice.0)),
+            shared_line: SharedLine::new(&plan, Dice(dice.0 ^ 3)),
+            sender: Sender::new(&plan, Dice(dice.0 ^ 4)),
             connections: Connections::default(),
             clock_origin: None,
             first_sent: BTreeMap::new(),
@@ -140,6 +148,8 @@ impl World {
         (0..world.plan.calls).for_each(|call| world.advance(call));
         (0..world.plan.registrants).for_each(|number| world.advance_registrant(number));
         world.advance_centre();
+        world.advance_shared_line();
+        world.advance_sender();
         for (index, episode) in world.plan.episodes.clone().iter().enumerate() {
             let stirs = episode.begins - world.dice.pick(&[ms(5), ms(20), ms(200)]);
             world.schedule(stirs, Event::Stir);
@@ -178,6 +188,7 @@ impl World {
         self.check_served();
         tell(None, "all users hang up".to_owned());
         self.close_queue();
+        self.close_shared_line();
         for call in 0..self.calls.len() {
             self.calls[call].end_soon();
             self.advance(call);
@@ -191,6 +202,7 @@ impl World {
         }
         // A call whose caller has given up may wait for an ACK, and then for the answers to its BYEs.
         self.run_until(now() + SETTLE_WITHIN, |world| world.unfinished().is_none());
+        self.send_last_message();
         for number in 0..self.registrants.len() {
             self.registrants[number].ask_all_groups();
             self.advance_registrant(number);
@@ -207,6 +219,8 @@ impl World {
 
     fn is_quiet(&self) -> bool {
         self.centre.is_over()
+            && self.shared_line.is_over()
+            && self.sender.is_over()
             && self.calls.iter().all(Call::is_over)
             && self.registrants.iter().all(Registrant::is_over)
     }
@@ -249,6 +263,8 @@ impl World {
                     Party::Registrant(number) => self.advance_registrant(number),
                     Party::Connections => self.send_segments(),
                     Party::Centre => self.advance_centre(),
+                    Party::SharedLine => self.advance_shared_line(),
+                    Party::Sender => self.advance_sender(),
                 }
             }
             Event::Synced(node) => self.arrive(node, Arrival::Synced),
@@ -290,6 +306,7 @@ impl World {
                 self.check_readiness();
                 self.check_audio();
                 self.check_queue();
+                self.check_appearances();
                 self.check_versions();
             }
         }

@@ -22,7 +22,6 @@ use sbc_store::feed::Feed;
 use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::driver::{Driver, Inbox, Machine, Pace};
-use crate::in_force::InForce;
 use crate::ports::{Port, WatchedCalls};
 
 /// The questions and the reports of seizures that may wait for a turn. Further seizures are refused.
@@ -36,19 +35,19 @@ pub struct Lines {
     is_in_use: AtomicBool,
     /// The replies that were granted, busy and undecided.
     replies: [AtomicU64; 3],
-    running: Arc<InForce>,
     shards: Arc<Shards>,
     cluster: Option<Handle>,
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let config: Arc<sbc_contract::Config> = node.get()?;
     let lines: Arc<Lines> = node.add_with_metrics(Lines {
         switchboard: Mutex::new(Switchboard::new(node.member_id())),
         calls: WatchedCalls::default(),
         inbox: Inbox::new(INBOX_MAX),
-        is_in_use: AtomicBool::new(false),
+        // The shards report a later first line, because users also change without a reload.
+        is_in_use: AtomicBool::new(config.has_shared_lines()),
         replies: Default::default(),
-        running: node.get()?,
         shards: Arc::clone(&node.shards),
         cluster: node.member.clone(),
     });
@@ -162,9 +161,7 @@ impl Port for Lines {
 }
 
 impl Component for Lines {
-    /// The shards report a later first line, because users also change without a reload.
     fn start(self: Arc<Self>) {
-        self.is_in_use.fetch_or(self.running.load().core.has_shared_lines(), Ordering::Relaxed);
         tokio::spawn(supervised("shared lines", self.run()));
     }
 }

@@ -65,7 +65,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     #[cfg(feature = "full")]
     real("bots", sbc_bot_subsystem::assemble),
     simulated("queues", queues::assemble),
-    real("shared lines", lines::assemble),
+    simulated("shared lines", lines::assemble),
     #[cfg(feature = "full")]
     real("MSRP", sbc_msrp::assemble),
     #[cfg(feature = "full")]
@@ -73,7 +73,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     #[cfg(feature = "full")]
     real("SMS", sbc_sms::assemble),
     #[cfg(feature = "full")]
-    real("XMPP", sbc_xmpp::assemble),
+    simulated("XMPP", sbc_xmpp::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
     real("room for the log", room::assemble),

@@ -56,7 +56,7 @@ type Suspicion = (Kind, String, Duration);
 
 impl World {
     /// Whether the cluster must serve, or no fault has struck yet.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         self.must_serve() || (READY..self.plan.first_fault()).contains(&now())
     }
 
