@@ -33,6 +33,7 @@ mod handle;
 mod identity;
 mod join_key;
 mod mailbox;
+mod member_status;
 mod priority;
 mod raft_node;
 mod recover;
@@ -41,7 +42,6 @@ mod seal;
 mod sim;
 #[doc(hidden)]
 pub mod simulated;
-mod standing;
 mod state;
 mod store;
 mod time_of_day;
@@ -67,7 +67,7 @@ pub use seal::SealError;
 pub use state::TestTables;
 pub use state::{
     Address, AddressList, BATCHES, Ban, BanKey, Binding, BindingKey, BindingRows, Change,
-    ChangePlace, Content, Correction, Dialog, FILES_MAX, FORMAT_VERSION, ITEMS, Item, ItemKey,
+    ChangeCursor, Content, Correction, Dialog, FILES_MAX, FORMAT_VERSION, ITEMS, Item, ItemKey,
     ItemRows, Manifest, Next, Node, NodeState, OperatorPart, Outages, PART_BYTES, PATH_BYTES_MAX,
     ROWS_BYTES_MAX, ROWS_MAX, RowWrite, SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX,
     VERSIONS, Version, Versions,

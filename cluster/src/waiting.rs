@@ -37,12 +37,12 @@ impl Wait {
     /// Notes the failure of an attempt.
     pub(crate) fn note(&mut self, now: Duration, meanwhile: &str, reason: &str) {
         *REASON.lock() = Some(format!("{meanwhile}: {reason}"));
-        if self.is_news(now, reason) {
+        if self.is_new(now, reason) {
             tracing::info!(reason, "{meanwhile}");
         }
     }
 
-    fn is_news(&mut self, now: Duration, reason: &str) -> bool {
+    fn is_new(&mut self, now: Duration, reason: &str) -> bool {
         if now >= self.logged_since + REPEAT_EVERY {
             self.logged.clear();
             self.logged_since = now;
@@ -67,7 +67,7 @@ mod tests {
         let mut wait = Wait::new(began);
         let attempts = (0..240_u32).filter(|attempt| {
             let now = began + Duration::from_millis(500) * *attempt;
-            wait.is_news(now, if attempt % 2 == 0 { "refused" } else { "timeout" })
+            wait.is_new(now, if attempt % 2 == 0 { "refused" } else { "timeout" })
         });
         assert_eq!(attempts.collect::<Vec<_>>(), [0, 1, 120, 121]);
     }
@@ -76,6 +76,6 @@ mod tests {
     fn reasons_that_always_differ_do_not_fill_the_log() {
         let now = Duration::ZERO;
         let mut wait = Wait::new(now);
-        assert_eq!((0..100).filter(|n| wait.is_news(now, &n.to_string())).count(), LOGGED_MAX);
+        assert_eq!((0..100).filter(|n| wait.is_new(now, &n.to_string())).count(), LOGGED_MAX);
     }
 }

@@ -253,9 +253,9 @@ impl State {
             // this moment.
             let free =
                 || self.addresses.iter().zip(&addresses).position(|(a, b)| a.is_done() && b.closed);
-            let place = addresses.iter().position(same).or_else(free);
-            match place.and_then(|place| addresses.get_mut(place)) {
-                Some(place) => *place = address,
+            let position = addresses.iter().position(same).or_else(free);
+            match position.and_then(|position| addresses.get_mut(position)) {
+                Some(position) => *position = address,
                 None => addresses.push(address),
             }
         }

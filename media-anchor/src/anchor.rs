@@ -76,11 +76,11 @@ impl Totals {
     }
 }
 
-/// The way of the packets of relay threads through the kernel, for the status.
+/// The path of the packets of relay threads through the kernel, for the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserspacePath {
     /// `bypass` or `stack`.
-    pub way: &'static str,
+    pub backend: &'static str,
     pub reason: String,
 }
 
@@ -265,7 +265,7 @@ impl MediaAnchor {
         self.fingerprint.clone()
     }
 
-    /// The way of peers inside the process to the ports at [`InternalMedia::relay`](crate::config::InternalMedia).
+    /// The path of peers inside the process to the ports at [`InternalMedia::relay`](crate::config::InternalMedia).
     pub fn internal_network(&self) -> Arc<InternalNetwork> {
         Arc::clone(&self.shared.internal)
     }
@@ -281,9 +281,9 @@ impl MediaAnchor {
         self.own_sockets.as_deref()
     }
 
-    /// The way of the packets of relay threads through the kernel.
+    /// The path of the packets of relay threads through the kernel.
     pub fn userspace_path(&self) -> UserspacePath {
-        let (way, reason) = match &self.bypass {
+        let (backend, reason) = match &self.bypass {
             Ok(Some(firewall)) => match firewall.obstacle() {
                 Some(obstacle) => ("stack", obstacle),
                 None => ("bypass", "no firewall rule must see each packet".to_owned()),
@@ -291,7 +291,7 @@ impl MediaAnchor {
             Ok(None) => ("bypass", "asked for in the configuration".to_owned()),
             Err(reason) => ("stack", reason.clone()),
         };
-        UserspacePath { way, reason }
+        UserspacePath { backend, reason }
     }
 
     /// The interface for calls of other nodes, whose media this node's kernel is prepared to relay.

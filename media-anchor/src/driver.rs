@@ -39,7 +39,7 @@ pub(crate) struct Driver {
 #[derive(Default)]
 struct Installed {
     list: Vec<FlowId>,
-    places: HashMap<FlowId, usize>,
+    positions: HashMap<FlowId, usize>,
     cursor: usize,
 }
 
@@ -167,17 +167,17 @@ impl Drop for Driver {
 impl Installed {
     fn insert(&mut self, id: FlowId) {
         let list = &mut self.list;
-        self.places.entry(id).or_insert_with(|| {
+        self.positions.entry(id).or_insert_with(|| {
             list.push(id);
             list.len() - 1
         });
     }
 
     fn remove(&mut self, id: FlowId) {
-        let Some(place) = self.places.remove(&id) else { return };
-        self.list.swap_remove(place);
-        if let Some(moved) = self.list.get(place) {
-            self.places.insert(*moved, place);
+        let Some(position) = self.positions.remove(&id) else { return };
+        self.list.swap_remove(position);
+        if let Some(moved) = self.list.get(position) {
+            self.positions.insert(*moved, position);
         }
     }
 
@@ -224,6 +224,6 @@ mod tests {
         for n in 0..5 {
             installed.remove(flow(n));
         }
-        assert!(installed.next(10).is_empty() && installed.places.is_empty());
+        assert!(installed.next(10).is_empty() && installed.positions.is_empty());
     }
 }

@@ -102,8 +102,8 @@ impl Sinks {
         if self.by_shard.len() <= shard {
             self.by_shard.resize_with(shard + 1, || None);
         }
-        if let Some(place) = self.by_shard.get_mut(shard) {
-            *place = Some((sink, false));
+        if let Some(slot) = self.by_shard.get_mut(shard) {
+            *slot = Some((sink, false));
         }
     }
 

@@ -151,9 +151,9 @@ impl Handle {
         if let Some(old) = old.filter(same) {
             return Ok(old.local);
         }
-        let place = SideId { session: id, stream, side };
+        let side_id = SideId { session: id, stream, side };
         if let Some(spare) = entry.spare(index, side, same) {
-            return self.choose(place, kind, spare);
+            return self.choose(side_id, kind, spare);
         }
         if entry.stream(index).is_some_and(|stream| stream.spares.len() >= SPARES) {
             return Err(MediaError::NoPorts);
@@ -195,7 +195,7 @@ impl Handle {
         if new.is_in_process {
             self.shared.internal.assign(pair.port, self.shared.thread(id));
         }
-        address.ports.give_to(pair.port, place);
+        address.ports.give_to(pair.port, side_id);
         if let Some(entry) = self.sessions.get_mut(&id) {
             entry.set_side(index, side, kind, cell, new);
             entry.is_answered |= new.taken && side == Side::B;
@@ -206,11 +206,11 @@ impl Handle {
     /// Sends media of a side from one of its former port pairs again.
     fn choose(
         &mut self,
-        place: SideId,
+        side_id: SideId,
         kind: StreamKind,
         spare: SidePorts,
     ) -> Result<Local, MediaError> {
-        let SideId { session: id, stream, side } = place;
+        let SideId { session: id, stream, side } = side_id;
         let dscp = self.shared.addresses.dscp(spare.address.into(), kind);
         let chosen = Command::Choose { id, stream, side, rtp: spare.rtp, dscp };
         self.try_post(id, Message::Command(chosen))?;
@@ -222,8 +222,8 @@ impl Handle {
         Ok(spare.local)
     }
 
-    fn free(&self, place: SideId, spare: &SidePorts) {
-        let SideId { session: id, stream, side } = place;
+    fn free(&self, side_id: SideId, spare: &SidePorts) {
+        let SideId { session: id, stream, side } = side_id;
         self.release(spare);
         self.post(id, Message::Command(Command::Free { id, stream, side, rtp: spare.rtp }), false);
     }
@@ -262,11 +262,11 @@ impl Handle {
             let Some(entry) = entry.as_mut().filter(|entry| !entry.spares.is_empty()) else {
                 continue;
             };
-            let place = |side| SideId { session: id, stream, side };
-            spares.extend(entry.spares.drain(..).map(|(side, spare)| (place(side), spare)));
+            let side_id = |side| SideId { session: id, stream, side };
+            spares.extend(entry.spares.drain(..).map(|(side, spare)| (side_id(side), spare)));
         }
-        for (place, spare) in &spares {
-            self.free(*place, spare);
+        for (side_id, spare) in &spares {
+            self.free(*side_id, spare);
         }
         if may_fork {
             self.post(id, Message::Command(Command::Settle { id }), false);
@@ -301,8 +301,8 @@ impl Handle {
         let streams = [line(one)?, line(other)?];
         self.try_post(id, Message::Command(Command::SwapTransport { id, streams, side }))?;
         for (stream, ports) in streams.into_iter().zip([second, first]) {
-            let place = SideId { session: id, stream, side };
-            self.shared.addresses.give_to(ports.address.into(), ports.rtp.port(), place);
+            let side_id = SideId { session: id, stream, side };
+            self.shared.addresses.give_to(ports.address.into(), ports.rtp.port(), side_id);
             if let Some(own) =
                 self.sessions.get_mut(&id).and_then(|e| e.side_mut(stream.into(), side))
             {
@@ -348,9 +348,9 @@ impl Handle {
         if COPY_STREAMS.contains(&index) {
             reached.latch = Latch::Off;
         }
-        let place = SideId { session: id, stream, side };
+        let side_id = SideId { session: id, stream, side };
         if linked || known.linked {
-            if !self.join(place, known.remote, (reached, linked), relearn) {
+            if !self.join(side_id, known.remote, (reached, linked), relearn) {
                 return Err(remote.rtp.map_or(MediaError::Unknown, MediaError::Forbidden));
             }
         } else {
@@ -369,7 +369,7 @@ impl Handle {
     /// former endpoint. Returns false, and changes nothing, if the media would loop.
     fn join(
         &self,
-        place: SideId,
+        side_id: SideId,
         before: Option<Remote>,
         (remote, linked): (Remote, bool),
         relearn: bool,
@@ -377,16 +377,16 @@ impl Handle {
         let owner = |port| self.shared.addresses.owner(port);
         let mut links = self.shared.links.lock();
         let changes = if linked {
-            links.connect(place, remote, before, owner)
+            links.connect(side_id, remote, before, owner)
         } else {
-            let own = Change { place, remote, linked };
-            Some(links.disconnect(place, owner).into_iter().chain([own]).collect())
+            let own = Change { side_id, remote, linked };
+            Some(links.disconnect(side_id, owner).into_iter().chain([own]).collect())
         };
         let Some(changes) = changes else { return false };
         for change in changes {
             // A side that keeps its former endpoint has nothing to learn.
             let relearn = relearn && change.remote == remote;
-            self.post(change.place.session, Message::Command(change.command(relearn)), true);
+            self.post(change.side_id.session, Message::Command(change.command(relearn)), true);
         }
         true
     }
@@ -687,11 +687,11 @@ impl Handle {
     }
 
     /// Unlinks a side from another session. That session's side returns to its former endpoint.
-    fn part(&self, place: SideId) {
+    fn part(&self, side_id: SideId) {
         let mut links = self.shared.links.lock();
-        let partner = links.disconnect(place, |port| self.shared.addresses.owner(port));
+        let partner = links.disconnect(side_id, |port| self.shared.addresses.owner(port));
         if let Some(change) = partner {
-            self.post(change.place.session, Message::Command(change.command(false)), true);
+            self.post(change.side_id.session, Message::Command(change.command(false)), true);
         }
     }
 
@@ -746,7 +746,7 @@ fn line(index: usize) -> Result<u8, MediaError> {
 
 impl Change {
     fn command(self, relearn: bool) -> Command {
-        let Change { place: SideId { session: id, stream, side }, remote, linked } = self;
+        let Change { side_id: SideId { session: id, stream, side }, remote, linked } = self;
         Command::Remote { id, stream, side, remote, linked, relearn }
     }
 }

@@ -15,7 +15,7 @@ pub enum Component {
     Rtcp,
 }
 
-/// The place of a side in an array of both.
+/// The position of a side in an array of both.
 pub(crate) fn slot(side: Side) -> usize {
     match side {
         Side::A => 0,

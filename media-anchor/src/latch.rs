@@ -129,13 +129,13 @@ struct Probation {
 #[derive(Clone, Copy, Debug)]
 struct Incumbent {
     addr: SocketAddr,
-    standing: Standing,
+    status: EndpointStatus,
     /// The times of its first and of its latest packet since the offer/answer.
     heard: Option<(Instant, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum EndpointStatus {
     /// The endpoint before an offer/answer that has kept the signalled address.
     Kept,
     /// The endpoint before the signalled address changed.
@@ -214,7 +214,7 @@ impl SideLatch {
         };
         if is_heard {
             self.early = Some(addr);
-            let incumbent = Some(Incumbent { addr, standing: Standing::Early, heard: None });
+            let incumbent = Some(Incumbent { addr, status: EndpointStatus::Early, heard: None });
             let host = Some(addr.ip());
             let is_named = proved.contains(&host) || self.signalled.map(|it| it.ip()) == host;
             let only_host = if is_named { host } else { None };
@@ -226,14 +226,14 @@ impl SideLatch {
     /// The present endpoint, as the incumbent after the next offer/answer.
     fn incumbent(&self, moved: bool) -> Option<Incumbent> {
         let signalled = self.signalled.filter(|_| self.mode != Some(Mode::Exact));
-        let (addr, standing) = match (&self.state, self.learnt()) {
+        let (addr, status) = match (&self.state, self.learnt()) {
             // Without a former address, as after a takeover, there is no change of port.
-            (_, learnt) if moved => (learnt.unwrap_or(signalled?), Standing::Outdated),
-            (_, Some(learnt)) => (learnt, Standing::Kept),
+            (_, learnt) if moved => (learnt.unwrap_or(signalled?), EndpointStatus::Outdated),
+            (_, Some(learnt)) => (learnt, EndpointStatus::Kept),
             (State::Learning(probation), None) => return probation.incumbent,
             (State::Closed | State::Latched { .. }, None) => return None,
         };
-        Some(Incumbent { addr, standing, heard: None })
+        Some(Incumbent { addr, status, heard: None })
     }
 
     /// Restores the source that another node had latched. The next [`SideLatch::signal`] keeps it
@@ -275,7 +275,8 @@ impl SideLatch {
             State::Latched { .. } if from_signalled => self.latch(src),
             State::Latched { .. } => Judgement::Stranger,
             State::Learning(probation) => {
-                let early = probation.incumbent.filter(|known| known.standing == Standing::Early);
+                let early =
+                    probation.incumbent.filter(|known| known.status == EndpointStatus::Early);
                 let may_be_ringback = early.is_some_and(|known| known.addr == src);
                 if from_signalled && !may_be_ringback && (mode == Mode::Auto || early.is_some()) {
                     return self.latch(src);
@@ -284,7 +285,7 @@ impl SideLatch {
                 {
                     // Without NAT, a peer that changes its port says so in SDP.
                     let has_stayed = (from_signalled && !may_be_ringback)
-                        || (by_host && known.standing == Standing::Kept);
+                        || (by_host && known.status == EndpointStatus::Kept);
                     let has_lasted = known.hear(now) >= config.window;
                     return if has_stayed || has_lasted {
                         self.latch(src)
@@ -392,7 +393,7 @@ impl SideLatch {
             State::Closed => false,
             State::Learning(probation) => {
                 let is_early =
-                    |known: Incumbent| known.standing == Standing::Early && known.addr == src;
+                    |known: Incumbent| known.status == EndpointStatus::Early && known.addr == src;
                 (signalled && self.trusts_sdp())
                     || probation.sender().or(probation.keepalive.map(|(addr, _)| addr)) == Some(src)
                     || probation.incumbent.is_some_and(is_early)
@@ -426,7 +427,7 @@ impl SideLatch {
             State::Closed => None,
             State::Learning(probation) => {
                 let keepalive = probation.keepalive.filter(|_| probation.sender().is_none());
-                let known = probation.incumbent.filter(|it| it.standing != Standing::Outdated);
+                let known = probation.incumbent.filter(|it| it.status != EndpointStatus::Outdated);
                 keepalive.map(|(addr, _)| addr).or(known.map(|known| known.addr))
             }
             State::Latched { addr } => Some(*addr),
@@ -483,7 +484,7 @@ impl Incumbent {
     /// Whether `src` cannot take its place. An endpoint that has sent under the SDP in force can only
     /// have got another port of its NAT.
     fn excludes(self, src: SocketAddr) -> bool {
-        let is_current = matches!(self.standing, Standing::Kept | Standing::Successor);
+        let is_current = matches!(self.status, EndpointStatus::Kept | EndpointStatus::Successor);
         is_current && self.heard.is_some() && src.ip() != self.addr.ip()
     }
 }
@@ -507,7 +508,7 @@ impl Probation {
     /// Makes a consistent source the incumbent.
     fn succeed(&mut self, now: Instant, addr: SocketAddr) {
         self.incumbent =
-            Some(Incumbent { addr, standing: Standing::Successor, heard: Some((now, now)) });
+            Some(Incumbent { addr, status: EndpointStatus::Successor, heard: Some((now, now)) });
         self.candidates.clear();
     }
 

@@ -42,26 +42,26 @@ impl Link {
     /// The endpoint that the side uses while the other side's SDP does not point back to it.
     /// Without a former endpoint, the side uses the port at once: the other side may point back
     /// later, or belong to an unrelated call, which drops the packets.
-    fn alone(&self, place: SideId) -> Change {
+    fn alone(&self, side_id: SideId) -> Change {
         let Remote { sends, receives, .. } = self.named;
         match self.before {
             Some(before) => {
                 let remote = Remote { sends, receives, ..before };
-                Change { place, remote, linked: false }
+                Change { side_id, remote, linked: false }
             }
-            None => self.joined(place),
+            None => self.joined(side_id),
         }
     }
 
-    fn joined(&self, place: SideId) -> Change {
-        Change { place, remote: self.named, linked: true }
+    fn joined(&self, side_id: SideId) -> Change {
+        Change { side_id, remote: self.named, linked: true }
     }
 }
 
 /// The endpoint that a side has from now on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    pub(crate) place: SideId,
+    pub(crate) side_id: SideId,
     pub(crate) remote: Remote,
     /// The endpoint is a port of another session.
     pub(crate) linked: bool,
@@ -108,7 +108,7 @@ impl Table {
         let joined = link.joined(from);
         self.0.insert(from, link);
         match self.partner(from, &owner) {
-            Some((place, partner)) => changes.extend([joined, partner.joined(place)]),
+            Some((side_id, partner)) => changes.extend([joined, partner.joined(side_id)]),
             None => changes.push(alone),
         }
         Some(changes)
@@ -121,7 +121,7 @@ impl Table {
         from: SideId,
         owner: impl Fn(SocketAddr) -> Option<SideId>,
     ) -> Option<Change> {
-        let partner = self.partner(from, owner).map(|(place, partner)| partner.alone(place));
+        let partner = self.partner(from, owner).map(|(side_id, partner)| partner.alone(side_id));
         self.0.remove(&from);
         partner
     }
@@ -132,9 +132,9 @@ impl Table {
         from: SideId,
         owner: impl Fn(SocketAddr) -> Option<SideId>,
     ) -> Option<(SideId, &Link)> {
-        let place = owner(self.0.get(&from)?.to)?;
-        let partner = self.0.get(&place)?;
-        (owner(partner.to) == Some(from)).then_some((place, partner))
+        let side_id = owner(self.0.get(&from)?.to)?;
+        let partner = self.0.get(&side_id)?;
+        (owner(partner.to) == Some(from)).then_some((side_id, partner))
     }
 
     /// Whether media from `from` to the port `to` leaves this node in the end.
@@ -146,11 +146,11 @@ impl Table {
     ) -> bool {
         let mut next = Some(to);
         for _ in 0..SESSIONS {
-            let Some(place) = next.and_then(&owner) else { return true };
-            if place.session == from.session {
+            let Some(side_id) = next.and_then(&owner) else { return true };
+            if side_id.session == from.session {
                 return false;
             }
-            let onwards = SideId { side: place.side.other(), ..place };
+            let onwards = SideId { side: side_id.side.other(), ..side_id };
             next = self.0.get(&onwards).map(|link| link.to);
         }
         false
@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    fn place(session: u64, side: Side) -> SideId {
+    fn side_id(session: u64, side: Side) -> SideId {
         SideId { session: SessionId(session), stream: 0, side }
     }
 
@@ -175,7 +175,7 @@ mod tests {
 
     fn owner(at: SocketAddr) -> Option<SideId> {
         let nth = u64::from(at.port() - 10_000);
-        Some(place(nth / 4, if nth % 4 == 0 { Side::A } else { Side::B }))
+        Some(side_id(nth / 4, if nth % 4 == 0 { Side::A } else { Side::B }))
     }
 
     fn remote(rtp: SocketAddr) -> Remote {
@@ -184,15 +184,15 @@ mod tests {
     }
 
     fn connect(links: &mut Table, from: (u64, Side), to: (u64, Side)) -> bool {
-        links.connect(place(from.0, from.1), remote(port(to.0, to.1)), None, owner).is_some()
+        links.connect(side_id(from.0, from.1), remote(port(to.0, to.1)), None, owner).is_some()
     }
 
     #[test]
     fn the_pbx_stays_between_two_calls_until_both_name_each_other() {
         let pbx = |port| remote(([192, 0, 2, 66], port).into());
-        let (one, two) = (place(1, Side::B), place(2, Side::A));
+        let (one, two) = (side_id(1, Side::B), side_id(2, Side::A));
         let (to_one, to_two) = (remote(port(1, Side::B)), remote(port(2, Side::A)));
-        let change = |place, remote, linked| Change { place, remote, linked };
+        let change = |side_id, remote, linked| Change { side_id, remote, linked };
         let mut links = Table::default();
         let half = links.connect(one, to_two, Some(pbx(4_000)), owner).unwrap();
         assert_eq!(half[..], [change(one, pbx(4_000), false)]);
@@ -226,7 +226,7 @@ mod tests {
             assert!(connect(&mut links, (n, Side::B), (n + 1, Side::A)));
         }
         assert!(!connect(&mut links, (4, Side::B), (1, Side::A)), "round by three others");
-        links.disconnect(place(2, Side::B), owner);
+        links.disconnect(side_id(2, Side::B), owner);
         assert!(connect(&mut links, (4, Side::B), (1, Side::A)), "open again");
         links = Table::default();
         let row = (1..20).rev().map(|n| connect(&mut links, (n, Side::B), (n + 1, Side::A)));

@@ -75,7 +75,7 @@ struct History {
 /// The time in which audio was due and no packet came.
 #[derive(Clone, Copy, Debug, Default)]
 struct Silence {
-    state: Hearing,
+    state: Reception,
     /// Unix time of the end of the silence that is counted.
     counted_ms: u64,
     /// The silence of the interval that is not over.
@@ -86,7 +86,7 @@ struct Silence {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum Hearing {
+enum Reception {
     /// No packet has come yet.
     #[default]
     Waiting,
@@ -115,22 +115,24 @@ impl Meter {
         let is_excused = pause_max.is_none() || self.is_pausing.load(Relaxed);
         let silence = &mut self.history.lock().silence;
         silence.state = match silence.state {
-            Hearing::Waiting if !is_heard => return,
-            Hearing::Waiting => Hearing::Heard(now),
-            Hearing::Heard(_) | Hearing::Silent(_) if is_heard || is_excused => Hearing::Heard(now),
-            Hearing::Heard(at) if Some(now.saturating_duration_since(at)) <= pause_max => return,
-            Hearing::Heard(at) | Hearing::Silent(at) => {
+            Reception::Waiting if !is_heard => return,
+            Reception::Waiting => Reception::Heard(now),
+            Reception::Heard(_) | Reception::Silent(_) if is_heard || is_excused => {
+                Reception::Heard(now)
+            }
+            Reception::Heard(at) if Some(now.saturating_duration_since(at)) <= pause_max => return,
+            Reception::Heard(at) | Reception::Silent(at) => {
                 let ms = now.saturating_duration_since(at).as_millis();
                 silence.open_ms += u64::try_from(ms).unwrap_or(0);
                 silence.counted_ms = unix_ms;
-                Hearing::Silent(now)
+                Reception::Silent(now)
             }
         };
     }
 
     /// Whether the time since the last packet counts as silence.
     pub(crate) fn is_silent(&self) -> bool {
-        matches!(self.history.lock().silence.state, Hearing::Silent(_))
+        matches!(self.history.lock().silence.state, Reception::Silent(_))
     }
 
     /// Notes packets for which there is neither a count nor an estimate of loss.

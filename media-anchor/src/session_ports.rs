@@ -167,11 +167,11 @@ impl SessionPorts {
 impl StreamPorts {
     /// Makes `new` the pair that media is sent from. The former pair becomes a spare.
     pub(crate) fn exchange(&mut self, side: Side, new: SidePorts) {
-        let Some(place) = self.sides.get_mut(slot(side)) else { return };
-        let former = place.replace(new);
+        let Some(entry) = self.sides.get_mut(slot(side)) else { return };
+        let former = entry.replace(new);
         if let Some(former) = former {
-            if let Some(place) = place {
-                (place.remote, place.linked) = (former.remote, former.linked);
+            if let Some(entry) = entry {
+                (entry.remote, entry.linked) = (former.remote, former.linked);
             }
             self.spares.push((side, former));
         }

@@ -44,7 +44,7 @@ fn main() {
 }
 
 /// A call in which A has T.38 and B has A-law. Returns B, and a function by which A sends its next
-/// [`answer_tone`]. A fax machine repeats it, and the first one may precede the relay's orders.
+/// [`answer_tone`]. A fax machine repeats it, and the first one may precede the relay's settings.
 fn fax(fax_program: Option<Vec<OsString>>) -> (Bench, Endpoint, impl FnMut()) {
     let mut bench = Bench::with(55, Config { fax_program, ..config(55, 23_600..=23_619) });
     let (machine, trunk) = (bench.endpoint(2), bench.endpoint(3));

@@ -339,7 +339,7 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
         ssrc: side.ssrc,
         latched: side.latched,
         source: side.source,
-        way: side.path.label(),
+        backend: side.path.label(),
         encryption: None,
         quality: side.quality,
         fax: side.fax,

@@ -82,12 +82,12 @@ fn calls_follow_their_own_address() {
     eprintln!("longest silence of each group that moved twice: {:?}", calls.heard_again());
     calls.mark();
     three.kill_machine(second);
-    let heir = three.holder_of(2);
-    assert_ne!(heir, first, "the idle node takes over");
+    let successor = three.holder_of(2);
+    assert_ne!(successor, first, "the idle node takes over");
     let gaps = calls.heard_again();
     eprintln!("longest silence of each group: {gaps:?}");
     assert!(gaps[&1] < gaps[&2], "the other node's calls were interrupted: {gaps:?}");
-    assert_eq!(counter(&three, heir, "sbc_cluster_calls_adopted"), 12);
+    assert_eq!(counter(&three, successor, "sbc_cluster_calls_adopted"), 12);
     calls.end(&three);
 }
 

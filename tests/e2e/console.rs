@@ -94,9 +94,9 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     site.three.node(holder).wait_copied();
     site.three.kill(holder);
     operator.sees("#stale:not([hidden])", "This node no longer answers.");
-    let heir = site.three.survivor(holder);
-    site.three.wait_carried(&[heir], 2);
-    balancer.switch_to(site.three.ns(heir));
+    let successor = site.three.survivor(holder);
+    site.three.wait_carried(&[successor], 2);
+    balancer.switch_to(site.three.ns(successor));
     operator.sees("#troubles", &format!("Node n{holder} is down."));
     operator.browser.errors.clear();
     operator.inspects("overview-after-failover");
@@ -105,7 +105,8 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     operator.provisions_a_customer_and_rolls_back(&site.three);
 
     // A tunnel leads past the proxy, to the node itself.
-    let tunnel = Balancer::start(&site.three.net.ns("swc"), "127.0.0.1:0", site.three.ns(heir));
+    let tunnel =
+        Balancer::start(&site.three.net.ns("swc"), "127.0.0.1:0", site.three.ns(successor));
     operator.signs_in_directly(tunnel.url, "view", "alice");
     assert_eq!(operator.browser.errors, [""; 0]);
 }

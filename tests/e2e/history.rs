@@ -129,9 +129,9 @@ fn calls_of_a_node_that_is_gone_are_found_with_their_ladders() {
     three.node(holder).wait_copied();
 
     three.kill(holder);
-    let heir = three.survivor(holder);
-    wait_for("the call to be carried on", LONG, || (three.calls(heir) > 0).then_some(()));
-    let asked = three.node(heir);
+    let successor = three.survivor(holder);
+    wait_for("the call to be carried on", LONG, || (three.calls(successor) > 0).then_some(()));
+    let asked = three.node(successor);
     wait_for("the search to name the dead node", LONG, || {
         let missing = wait_found(asked, "9")["coverage"]["missing"].clone();
         (missing == serde_json::json!([{ "node": name, "reason": "is down" }])).then_some(())
@@ -156,7 +156,7 @@ fn calls_of_a_node_that_is_gone_are_found_with_their_ladders() {
     assert_eq!(asked.ctl(&format!("calls explain {busy}"))["status"], 486);
     // The ladder of the call that moved has the parts of both nodes.
     let moved = wait_found(asked, "1234");
-    let took_over = format!("Node n{heir} took the call over from node {name}");
+    let took_over = format!("Node n{successor} took the call over from node {name}");
     let whole = [
         "INVITE (SDP) from A",
         "200 OK (INVITE, SDP) from B",

@@ -32,12 +32,12 @@ fn media_is_in_the_kernel_of_the_survivor_before_the_node_dies() {
     let load = Load::start(&three, CALLS, CALLS);
     until(&three, owner, "kernel_flows", FLOWS);
     let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
-    let heir = wait_for("the node that would get the calls to prepare them", LONG, || {
+    let successor = wait_for("the node that would get the calls to prepare them", LONG, || {
         let prepared = |n: &usize| of_status(&three, *n, "kernel_standby_flows") == Some(FLOWS);
         others.iter().copied().find(prepared)
     });
-    until(&three, heir, "kernel_flows", FLOWS);
-    let third = others.iter().copied().find(|n| *n != heir).expect("three nodes");
+    until(&three, successor, "kernel_flows", FLOWS);
+    let third = others.iter().copied().find(|n| *n != successor).expect("three nodes");
     until(&three, third, "kernel_flows", 0);
     let relayed =
         |three: &Three, node| three.node(node).metric("sbc_media_relayed_datagrams_total", "");
@@ -47,7 +47,7 @@ fn media_is_in_the_kernel_of_the_survivor_before_the_node_dies() {
     three.kill(owner);
     let new_calls = until_new_calls(&three);
     let survivor = three.survivor(owner);
-    assert_eq!(survivor, heir);
+    assert_eq!(survivor, successor);
     three.wait_carried(&[survivor], CALLS);
     let gaps = load.heard_again();
     eprintln!(

@@ -418,7 +418,7 @@ fn taken_over(
 }
 
 #[test]
-fn the_heir_of_a_floating_address_carries_a_registration_on() {
+fn the_successor_of_a_floating_address_carries_a_registration_on() {
     let Some((before, after)) = taken_over("registration, address", "address") else { return };
     let (last, next) = (before.last().expect("before"), after.first().expect("after"));
     assert!(last.contact.contains("10.1.0.100:5060"), "{last:?}");
@@ -538,12 +538,14 @@ fn the_registration_cache_goes_on_at_another_node() {
         });
     }
     three.kill(holder);
-    let heir = three.survivor(holder);
-    wait_for("the heir to have the addresses", LONG, || three.has_addresses(heir).then_some(()));
+    let successor = three.survivor(holder);
+    wait_for("the heir to have the addresses", LONG, || {
+        three.has_addresses(successor).then_some(())
+    });
     let answer = register(2, 60);
     assert!(answer.starts_with("SIP/2.0 200 ") && answer.contains(";expires=60"), "{answer}");
     assert_eq!(registrar.heard(), before, "the core hears nothing of a refresh");
-    assert_eq!(three.node(heir).metric("sbc_upstream_absorbed", ""), 1);
+    assert_eq!(three.node(successor).metric("sbc_upstream_absorbed", ""), 1);
     let answer = register(3, 0);
     assert!(answer.starts_with("SIP/2.0 200 "), "{answer}");
     let after = registrar.heard();

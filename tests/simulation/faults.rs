@@ -253,8 +253,12 @@ impl World {
                 submit(process, Command::move_addresses(group, process.handle().id()));
             }),
             Fault::Lead => {
-                if let Some(heir) = self.nodes[if leader == Some(node) { next } else { node }].id {
-                    self.operate(leader.unwrap_or(node), |it| it.handle().transfer_leader(heir));
+                if let Some(successor) =
+                    self.nodes[if leader == Some(node) { next } else { node }].id
+                {
+                    self.operate(leader.unwrap_or(node), |it| {
+                        it.handle().transfer_leader(successor)
+                    });
                 }
             }
             Fault::Snapshot => self.operate(node, |process| process.handle().take_snapshot()),

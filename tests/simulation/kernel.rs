@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use sbc_edge::floating::{Gateway, Lifetime, Mac, Placed};
-use sbc_store::takeover::{DeviceOrder, DeviceReport, Devices, Link};
+use sbc_store::takeover::{DeviceCommand, DeviceReport, Devices, Link};
 
 use crate::clock::{ms, now};
 use crate::plan::Bug;
@@ -109,21 +109,21 @@ impl Netlink {
 }
 
 impl Devices for Netlink {
-    async fn execute(&mut self, order: DeviceOrder) -> DeviceReport {
+    async fn execute(&mut self, order: DeviceCommand) -> DeviceReport {
         let mut addresses = self.kernel.addresses();
         let term = Term { expires: now() + self.lifetime, closes: self.permit };
         let mut report = DeviceReport::default();
         match order {
-            DeviceOrder::Permit(_) if self.bug == Some(Bug::OpenFence) => {}
-            DeviceOrder::Permit(until) => {
+            DeviceCommand::Permit(_) if self.bug == Some(Bug::OpenFence) => {}
+            DeviceCommand::Permit(until) => {
                 self.permit = now() + until.saturating_duration_since(Instant::now());
             }
-            DeviceOrder::Take(placed) => {
+            DeviceCommand::Take(placed) => {
                 self.held.push(placed.address);
                 addresses.put(placed.address, term);
                 addresses.announced.push(placed.address);
             }
-            DeviceOrder::Refresh => {
+            DeviceCommand::Refresh => {
                 for held in &self.held {
                     if addresses.terms.get(held).is_none_or(|term| term.expires <= now()) {
                         report.back.push(*held);
@@ -131,12 +131,12 @@ impl Devices for Netlink {
                     addresses.put(*held, term);
                 }
             }
-            DeviceOrder::Release(placed) => {
+            DeviceCommand::Release(placed) => {
                 self.held.retain(|held| *held != placed.address);
                 addresses.terms.remove(&placed.address);
             }
-            DeviceOrder::Announce if self.bug == Some(Bug::AnnouncesOnce) => {}
-            DeviceOrder::Announce => addresses.announced.extend(&self.held),
+            DeviceCommand::Announce if self.bug == Some(Bug::AnnouncesOnce) => {}
+            DeviceCommand::Announce => addresses.announced.extend(&self.held),
         }
         report
     }

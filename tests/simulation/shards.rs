@@ -66,7 +66,7 @@ impl Shards {
             let index = place as usize;
             let seed = std::array::from_fn(|_| dice.next().to_le_bytes()[0]);
             let mut machine = Core::new(Arc::clone(config), seed, store.clock(Instant::now()));
-            machine.set_place(place, count);
+            machine.set_shard_index(place, count);
             let shard = Shard::new(run::Parts {
                 index,
                 machine: Box::new(machine) as DynCore,

@@ -22,7 +22,7 @@ use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use tokio::time::timeout;
 
-use super::ballot::{Candidacy, Obstacle, Pledge, Round};
+use super::ballot::{Candidacy, Obstacle, Round, SavedVote};
 use super::discovery;
 use super::join::{self, Refusal, Seeds};
 use super::key::Proof;
@@ -76,7 +76,7 @@ impl Search<'_> {
     /// Asks every node once, and once more if this one stands as the founder.
     async fn attempt(&self) -> Result<BootstrapResult, Refusal> {
         let addresses = discovery::find(self.seeds).await.map_err(Refusal::Later)?;
-        let before = self.voter.pledge();
+        let before = self.voter.saved_vote();
         let mut round = Round::default();
         let mut faults = Faults::default();
         for address in &addresses {
@@ -111,7 +111,7 @@ impl Search<'_> {
     async fn join(
         &self,
         address: &str,
-        before: &Pledge,
+        before: &SavedVote,
         round: &Round,
     ) -> Result<BootstrapResult, Refusal> {
         // A member without a majority answers a join only after seconds. Its veto holds at once.
@@ -124,7 +124,7 @@ impl Search<'_> {
     fn refusal(&self, obstacle: &Obstacle, faults: &Faults) -> Refusal {
         let vote = self.config.dir.join(FOUNDING_VOTE);
         Refusal::Later(match obstacle {
-            Obstacle::Member | Obstacle::Pledged(_) => {
+            Obstacle::Member | Obstacle::Voted(_) => {
                 format!("{obstacle} (noted in {}); {faults}", vote.display())
             }
             Obstacle::Waiting { .. } | Obstacle::Outvoted => format!("{obstacle}; {faults}"),

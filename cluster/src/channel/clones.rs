@@ -85,11 +85,11 @@ impl Local {
         hello: &pb::Hello,
     ) -> Result<Arc<Process>, Status> {
         let new = Process { number: hello.process, address: hello.address.clone() };
-        let admitted = timeout(ADMIT_WITHIN, self.wait_for_place(node, &new)).await;
+        let admitted = timeout(ADMIT_WITHIN, self.wait_for_slot(node, &new)).await;
         admitted.map_err(|_| Status::unavailable("another process of this node is connected"))?
     }
 
-    async fn wait_for_place(&self, node: NodeId, new: &Process) -> Result<Arc<Process>, Status> {
+    async fn wait_for_slot(&self, node: NodeId, new: &Process) -> Result<Arc<Process>, Status> {
         let mut ended = None;
         loop {
             let other = match self.processes.enter(node, new, ended) {

@@ -1,4 +1,4 @@
-//! Refuses removed nodes, and tells this node of its own removal. Both go by [`Standing`] alone.
+//! Refuses removed nodes, and tells this node of its own removal. Both go by [`MemberStatus`] alone.
 //!
 //! A bare `PermissionDenied` proves nothing: earlier releases also send it to members that joined after
 //! their last entry. The proof is the id in the metadata [`REMOVED`].
@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 
 use crate::clock;
 use crate::event::Event;
+use crate::member_status::MemberStatus;
 use crate::raft_node::{LeaseCell, REMOVAL_NOTICE};
-use crate::standing::Standing;
 use crate::state::Tables;
 use crate::types::NodeId;
 
@@ -67,7 +67,7 @@ impl Admission {
     }
 
     pub(crate) fn is_removed(&self, node: NodeId, tables: &Tables) -> bool {
-        Standing::of(node, tables, &self.leaving.load()) == Standing::Removed
+        MemberStatus::of(node, tables, &self.leaving.load()) == MemberStatus::Removed
     }
 
     /// Refuses a caller with a certificate of the cluster if its removal is committed.

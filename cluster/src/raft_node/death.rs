@@ -167,13 +167,13 @@ impl RaftNode {
         self.forget_leader();
         let id = self.config.id.0;
         let before = self.conf.voters.iter().filter(|voter| **voter < id && **voter != notice.node);
-        let place = u32::try_from(before.count()).unwrap_or(u32::MAX);
+        let position = u32::try_from(before.count()).unwrap_or(u32::MAX);
         let log = &self.raft.raft.raft_log;
         let own = self.can_stand().then(|| self.rank(id, log.last_term(), log.last_index()));
         self.deaths.election = Some(Election {
             notice,
             ends: self.now + self.half_election_timeout(),
-            stand_at: own.map(|_| self.now + STAGGER * place),
+            stand_at: own.map(|_| self.now + STAGGER * position),
             best: own,
         });
     }

@@ -21,7 +21,7 @@ struct Proposer {
     epoch: u64,
 }
 
-/// The proposal to append in place of `data`, if that is a late write of a binding. It keeps its place in
+/// The proposal to append in place of `data`, if that is a late write of a binding. It keeps its position in
 /// the session, and is rejected as fenced.
 pub(super) fn fenced(tables: &Tables, data: &[u8]) -> Option<Bytes> {
     let Proposer { node, epoch } = Proposer::decode(data).ok()?;

@@ -18,7 +18,7 @@
 //! - `outdated.rs`: detects a disk that was set back to an earlier state
 //! - `history.rs`, `divergence.rs`: detect members whose committed logs differ, and keep them apart
 //! - `stall.rs`: handles links that lose large messages
-//! - `peer_stamp.rs`: the stamp and the questions that those two need
+//! - `peer_stamp.rs`: the stamp and the queries that those two need
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
 //! - `conditions.rs`: the nodes' reports of their condition, and the drains that follow from them
@@ -689,11 +689,11 @@ impl RaftNode {
         let voters = self.conf.voters.len().max(1);
         let before = self.conf.voters.iter().filter(|id| **id < self.config.id.0).count();
         let term = usize::try_from(self.raft.raft.term % voters as u64).unwrap_or(0);
-        let place = (before + term) % voters;
+        let position = (before + term) % voters;
         let span = (self.config.election_ticks / 2).max(1);
         // Voters ignore vote requests for one base timeout after their last contact with the
         // leader. Two more ticks make sure that this time is over.
-        let extra = (2 + place * span.saturating_sub(2) / voters).min(span - 1);
+        let extra = (2 + position * span.saturating_sub(2) / voters).min(span - 1);
         self.raft.raft.set_randomized_election_timeout(self.config.election_ticks + extra);
     }
 

@@ -1,6 +1,6 @@
-//! The exchanges between members outside Raft: a stamp behind every message, and two kinds of questions.
+//! The exchanges between members outside Raft: a stamp behind every message, and two kinds of queries.
 //!
-//! Earlier releases skip the stamp. The questions use message types that raft-rs refuses from the
+//! Earlier releases skip the stamp. The queries use message types that raft-rs refuses from the
 //! network, so those releases ignore them too. An answer is the same message with `reject` set.
 
 use prost::Message as _;
@@ -26,7 +26,7 @@ impl RaftNode {
         bytes.extend(pb::StampedMessage { stamp: Some(stamp) }.encode_to_vec());
     }
 
-    /// Reads the stamp in the `bytes` of a message, and answers a question. True if the message goes on
+    /// Reads the stamp in the `bytes` of a message, and answers a query. True if the message goes on
     /// to Raft.
     pub(super) fn screen_message(&mut self, from: NodeId, message: &Message, bytes: &[u8]) -> bool {
         let stamp = pb::StampedMessage::decode(bytes).unwrap_or_default().stamp;
@@ -54,19 +54,19 @@ impl RaftNode {
 
     pub(super) fn ask_peer(&mut self, to: NodeId, kind: MessageType, padding: Vec<u8>) {
         let (from, context) = (self.config.id.0, padding.into());
-        let mut question = Message { from, to: to.0, context, ..Message::default() };
-        question.set_msg_type(kind);
-        self.transmit(&question);
+        let mut query = Message { from, to: to.0, context, ..Message::default() };
+        query.set_msg_type(kind);
+        self.transmit(&query);
     }
 
     /// Does nothing if the message is an answer itself.
-    pub(super) fn answer_peer(&mut self, question: &Message) {
-        if question.reject {
+    pub(super) fn answer_peer(&mut self, query: &Message) {
+        if query.reject {
             return;
         }
-        let (from, to, context) = (question.to, question.from, question.context.clone());
+        let (from, to, context) = (query.to, query.from, query.context.clone());
         let mut answer = Message { from, to, context, reject: true, ..Message::default() };
-        answer.set_msg_type(question.get_msg_type());
+        answer.set_msg_type(query.get_msg_type());
         self.transmit(&answer);
     }
 }

@@ -143,8 +143,8 @@ impl RaftNode {
             return self.stalls.reports.values().any(|(report, _)| report.is_stalled);
         }
         // A follower that is not stalled may be the only one whose log is long enough to lead.
-        let is_heir_needed = self.report_of_leader().is_some_and(|it| !it.reaches_majority);
-        self.leader.is_some() && (self.stalls.is_stalled || is_heir_needed)
+        let is_successor_needed = self.report_of_leader().is_some_and(|it| !it.reaches_majority);
+        self.leader.is_some() && (self.stalls.is_stalled || is_successor_needed)
     }
 
     fn report_of_leader(&self) -> Option<pb::LinkReport> {
@@ -216,17 +216,17 @@ impl RaftNode {
         }
         let able = self.stalls.reports.iter().filter(|(_, (report, _))| report.reaches_majority);
         let best = able.max_by_key(|(id, (report, _))| (report.last_index, self.is_node(**id)));
-        let Some((&heir, _)) = best else { return };
+        let Some((&successor, _)) = best else { return };
         tracing::warn!(
-            %heir,
+            heir = %successor,
             "large messages of this leader reach no majority, so another member takes over: check \
              the MTU of the cluster's network"
         );
         self.stalls.abstains_until = self.now + 2 * ABSTAINS_FOR * self.half_election_timeout();
         let (from, term) = (self.config.id.0, self.raft.raft.term);
-        let mut order = Message { from, to: heir.0, term, ..Message::default() };
-        order.set_msg_type(MessageType::MsgTimeoutNow);
-        self.transmit(&order);
+        let mut command = Message { from, to: successor.0, term, ..Message::default() };
+        command.set_msg_type(MessageType::MsgTimeoutNow);
+        self.transmit(&command);
     }
 
     /// As a leader: whether a stalled follower gets no lease, so that another node takes over from it.

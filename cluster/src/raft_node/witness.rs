@@ -111,18 +111,18 @@ impl RaftNode {
         {
             return;
         }
-        let heir = {
+        let successor = {
             let tables = self.tables.read();
             let fit = tables.nodes().filter(|(id, node)| {
                 let is_in_step = self.caught_up(*id) && !self.stalls.is_peer_stalled(*id);
                 node.state.is_live() && self.conf.voters.contains(&id.0) && is_in_step
             });
-            // A node that drains is about to stop. No write passes until the heir has the whole log.
+            // A node that drains is about to stop. No write passes until the successor has the whole log.
             let matched = |id: NodeId| self.raft.raft.prs().get(id.0).map(|peer| peer.matched);
             fit.max_by_key(|(id, node)| (node.is_eligible(), matched(*id))).map(|(id, _)| id)
         };
-        if let Some(heir) = heir {
-            self.raft.transfer_leader(heir.0);
+        if let Some(successor) = successor {
+            self.raft.transfer_leader(successor.0);
         }
     }
 }

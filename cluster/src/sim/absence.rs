@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::operator::Change;
 use super::world::{FAULTS_UNTIL, World};
 use super::{Plant, SEEDS_TO_FIND, assert_seeds_pass, run, seeds};
-use crate::standing::Standing;
+use crate::member_status::MemberStatus;
 use crate::types::NodeId;
 
 /// From this seed on, one member is away for most of the run.
@@ -33,11 +33,11 @@ impl World {
         let Some(core) = &self.hosts[&to].core else { return Ok(true) };
         let (tables, leaving) = (core.tables(), core.leaving());
         let tables = tables.read();
-        let is_refused = match Standing::of(from, &tables, &leaving) {
-            Standing::Member => false,
-            Standing::Newer => self.plant == Plant::RefusesNewer && tables.node(to).is_some(),
+        let is_refused = match MemberStatus::of(from, &tables, &leaving) {
+            MemberStatus::Member => false,
+            MemberStatus::Newer => self.plant == Plant::RefusesNewer && tables.node(to).is_some(),
             // The channel lets an open stream outlast a removal by seconds, and only faults break one.
-            Standing::Removed => !self.calm,
+            MemberStatus::Removed => !self.calm,
         };
         if !is_refused || !self.hosts.contains_key(&from) {
             return Ok(!is_refused);

@@ -91,7 +91,7 @@ fn every_leader_waits_for_the_lease_that_the_holder_has() {
         world.pass(4).expect("one holder");
         assert_eq!(world.holder(), Some(holder), "its lease runs; leads: {leads}");
         world.pass(3).expect("one holder");
-        assert!(world.holder().is_some_and(|heir| heir != holder), "leads: {leads}");
+        assert!(world.holder().is_some_and(|successor| successor != holder), "leads: {leads}");
     }
 }
 

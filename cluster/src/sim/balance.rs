@@ -19,7 +19,7 @@ const DONE: Duration = Duration::from_secs(8);
 
 /// The nodes that had each group since the state of a node last changed.
 #[derive(Default)]
-pub(super) struct Places {
+pub(super) struct GroupHistory {
     /// Sum of the nodes' epochs, their number, and whether all are up.
     nodes: (u64, usize, bool),
     since: Duration,
@@ -31,23 +31,23 @@ impl World {
     /// Records the holder of each group, according to the tables of `via`.
     pub(super) fn follow_groups(&mut self, via: NodeId) -> Result<(), String> {
         let Some(core) = &self.hosts[&via].core else { return Ok(()) };
-        let places = &mut self.places;
-        if self.now < FROM || core.applied() <= places.applied {
+        let group_history = &mut self.group_history;
+        if self.now < FROM || core.applied() <= group_history.applied {
             return Ok(());
         }
-        places.applied = core.applied();
+        group_history.applied = core.applied();
         let tables = core.tables();
         let tables = tables.read();
         let epochs = tables.nodes().map(|(_, node)| node.epoch).sum();
         let all_up = tables.nodes().all(|(_, node)| node.is_eligible());
         let nodes = (epochs, tables.nodes().count(), all_up);
-        if nodes != places.nodes || !all_up {
-            (places.nodes, places.since) = (nodes, self.now);
-            places.groups.clear();
+        if nodes != group_history.nodes || !all_up {
+            (group_history.nodes, group_history.since) = (nodes, self.now);
+            group_history.groups.clear();
         }
         for (_, row) in tables.addresses() {
             let Some(holder) = row.holder else { continue };
-            let before = places.groups.entry(row.group).or_default();
+            let before = group_history.groups.entry(row.group).or_default();
             if before.last() == Some(&holder) {
                 continue;
             }
@@ -56,7 +56,7 @@ impl World {
             }
             before.push(holder);
         }
-        let moved = places.groups.iter().find(|(_, nodes)| nodes.len() > 1);
+        let moved = group_history.groups.iter().find(|(_, nodes)| nodes.len() > 1);
         let moved = moved.map(|(group, nodes)| (*group, nodes[0]));
         drop(tables);
         match moved.filter(|_| self.plant == Plant::MovesBack) {
@@ -69,7 +69,7 @@ impl World {
 
     /// At the end every group is where it belongs, if the nodes were up for long enough.
     pub(super) fn check_balance(&self) -> Result<(), String> {
-        if self.calm || !self.places.nodes.2 || self.now < self.places.since + DONE {
+        if self.calm || !self.group_history.nodes.2 || self.now < self.group_history.since + DONE {
             return Ok(());
         }
         let next = |core: &RaftNode| core.tables().read().next_to_balance();

@@ -60,10 +60,10 @@ impl World {
     }
 
     /// The time until a node other than `former` holds the first address.
-    fn until_heir_of(&mut self, former: NodeId) -> Result<Duration, String> {
+    fn until_successor_of(&mut self, former: NodeId) -> Result<Duration, String> {
         let began = self.now;
-        let has_heir = |world: &World| world.holder().is_some_and(|holder| holder != former);
-        self.run_until(began + Duration::from_secs(10), has_heir)?;
+        let has_successor = |world: &World| world.holder().is_some_and(|holder| holder != former);
+        self.run_until(began + Duration::from_secs(10), has_successor)?;
         Ok(self.now - began)
     }
 }
@@ -80,7 +80,7 @@ fn a_short_delay_is_kept_whether_the_holder_dies_sleeps_or_is_cut_off_and_whethe
             let mut world = short_world(seed, nodes);
             let (holder, _) = world.settle(leads).expect("settles");
             fault(&mut world, holder);
-            let gap = world.until_heir_of(holder).expect("one holder");
+            let gap = world.until_successor_of(holder).expect("one holder");
             assert!(gap < TARGET, "seed {seed}, {nodes} nodes, leads {leads}: {gap:?}");
         }
     }
@@ -121,7 +121,7 @@ fn each_node_is_waited_for_as_long_as_it_needs_by_a_leader_with_other_times() {
         assert_eq!(world.holder(), Some(holder));
         let epoch = world.epoch(holder);
         world.crash(holder);
-        let gap = world.until_heir_of(holder).expect("one holder");
+        let gap = world.until_successor_of(holder).expect("one holder");
         let around = of_holder.lease - SHORT / 3..of_holder.handover + SHORT / 3;
         assert!(around.contains(&gap), "{gap:?} with {of_holder:?}");
         world.pass(2).expect("one holder");
@@ -144,7 +144,7 @@ fn a_node_that_has_just_shortened_its_delay_is_waited_for_as_before() {
     world.run_until(world.now + Duration::from_secs(1), is_recorded).expect("one holder");
     assert!(is_recorded(&world));
     world.crash(holder);
-    let gap = world.until_heir_of(holder).expect("one holder");
+    let gap = world.until_successor_of(holder).expect("one holder");
     assert!(gap > Duration::from_secs(1), "{gap:?}");
 }
 

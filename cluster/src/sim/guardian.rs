@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Whether a node is live, and its epoch, in the leader's tables.
-    fn standing(&self, id: NodeId) -> (bool, u64) {
+    fn member_status(&self, id: NodeId) -> (bool, u64) {
         let leader = self.hosts[&self.leader().expect("a leader")].core.as_ref().expect("it runs");
         let tables = leader.tables();
         let tables = tables.read();
@@ -93,9 +93,9 @@ fn a_notice_ends_the_wait_and_one_survivor_of_a_leader_passes_it_on() {
         let gap = world.time_until_held();
         assert!(gap < Duration::from_millis(130), "seed {seed}: {gap:?}");
         world.wait(500);
-        assert_eq!(world.standing(dead), (false, 2), "seed {seed}: down once, and for good");
+        assert_eq!(world.member_status(dead), (false, 2), "seed {seed}: down once, and for good");
         for id in world.ids().into_iter().filter(|id| *id != dead) {
-            assert_eq!(world.standing(id), (true, 1), "seed {seed}: node {id}");
+            assert_eq!(world.member_status(id), (true, 1), "seed {seed}: node {id}");
         }
     }
 }
@@ -108,7 +108,7 @@ fn the_lease_that_a_dead_leader_gave_to_another_node_is_respected() {
     world.side = [holder].into();
     world.tell(&notice, world.ids());
     world.wait(Timing::DEFAULT.lease.as_millis().try_into().expect("short"));
-    assert_eq!([world.standing(leader), world.standing(holder)], [(false, 2), (true, 1)]);
+    assert_eq!([world.member_status(leader), world.member_status(holder)], [(false, 2), (true, 1)]);
 }
 
 #[test]
@@ -143,6 +143,6 @@ fn a_late_notice_does_not_hit_the_next_run() {
         }
         world.tell(&notice, others);
         world.wait(400);
-        assert_eq!(world.standing(node), (true, 1), "{leads}, {changes_leader}");
+        assert_eq!(world.member_status(node), (true, 1), "{leads}, {changes_leader}");
     }
 }

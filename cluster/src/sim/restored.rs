@@ -13,10 +13,10 @@ impl World {
     /// Lets a random time of up to `seconds` pass, with some elections among the reachable members.
     fn pass_with_elections(&mut self, seconds: u64) -> Result<(), String> {
         for _ in 0..self.chance.below(seconds) {
-            let heir = self.chance.pick(&self.ids());
-            let can_lead = self.hosts[&heir].core.is_some() && !self.side.contains(&heir);
+            let successor = self.chance.pick(&self.ids());
+            let can_lead = self.hosts[&successor].core.is_some() && !self.side.contains(&successor);
             if let Some(leader) = self.leader().filter(|_| can_lead && self.chance.percent(40)) {
-                self.give(leader, Input::TransferLeader(heir))?;
+                self.give(leader, Input::TransferLeader(successor))?;
             }
             self.pass(1)?;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::balance::Places;
+use super::balance::GroupHistory;
 use super::desk::Desk;
 use super::disk::{CLUSTER, Disk};
 use super::kernel::Kernel;
@@ -146,7 +146,7 @@ pub(super) struct World {
     /// The number of faults so far.
     pub(super) faults: u64,
     pub(super) operator: Operator,
-    pub(super) places: Places,
+    pub(super) group_history: GroupHistory,
     pub(super) next_reply: u64,
     fingerprint: u64,
 }
@@ -192,7 +192,7 @@ impl World {
             record: Record::default(),
             faults: 0,
             operator: Operator::new(old),
-            places: Places::default(),
+            group_history: GroupHistory::default(),
             next_reply: 1,
             fingerprint: 0,
             chance,

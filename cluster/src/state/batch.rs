@@ -57,7 +57,7 @@ impl Packer {
     }
 }
 
-/// The commands of a batch. One that cannot be read still has its place, so that its session goes on.
+/// The commands of a batch. One that cannot be read still has its position, so that its session goes on.
 pub(super) fn unpack(batch: &pb::Batch) -> impl Iterator<Item = Result<Op, Rejection>> + use<> {
     let size = (batch.size as usize).min(SIZE_MAX);
     let commands = lz4_flex::block::decompress(&batch.commands, size);

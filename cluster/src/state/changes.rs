@@ -10,7 +10,7 @@ const KEPT: usize = 65_536;
 
 /// The position of a reader in the changes of one table. The default has read nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChangePlace {
+pub struct ChangeCursor {
     /// Identifies the instance of the tables that the reader has read; 0 for none.
     tables: u64,
     next: u64,
@@ -40,18 +40,18 @@ impl<K: Clone> Changes<K> {
         self.keys.push_back(key);
     }
 
-    /// Returns at most `max` changes from `place` on, and advances `place` past them. `None` if
-    /// those changes are no longer remembered; `place` then moves past all changes.
-    pub(super) fn since(&self, place: &mut ChangePlace, max: usize) -> Option<Vec<K>> {
+    /// Returns at most `max` changes from `cursor` on, and advances `cursor` past them. `None` if
+    /// those changes are no longer remembered; `cursor` then moves past all changes.
+    pub(super) fn since(&self, cursor: &mut ChangeCursor, max: usize) -> Option<Vec<K>> {
         let end = self.first + self.keys.len() as u64;
-        let from = place.next;
-        if place.tables != self.tables || !(self.first..=end).contains(&from) {
-            *place = ChangePlace { tables: self.tables, next: end };
+        let from = cursor.next;
+        if cursor.tables != self.tables || !(self.first..=end).contains(&from) {
+            *cursor = ChangeCursor { tables: self.tables, next: end };
             return None;
         }
         let skip = usize::try_from(from - self.first).unwrap_or(usize::MAX);
         let keys: Vec<K> = self.keys.iter().skip(skip).take(max).cloned().collect();
-        place.next = from + keys.len() as u64;
+        cursor.next = from + keys.len() as u64;
         Some(keys)
     }
 }
@@ -70,22 +70,22 @@ mod tests {
     #[test]
     fn a_reader_sees_each_change_in_order_and_knows_when_it_missed_some() {
         let mut changes = Changes::new();
-        let mut place = ChangePlace::default();
-        assert_eq!(changes.since(&mut place, 10), None, "the first look reads all");
-        assert_eq!(changes.since(&mut place, 10), Some(vec![]));
+        let mut cursor = ChangeCursor::default();
+        assert_eq!(changes.since(&mut cursor, 10), None, "the first look reads all");
+        assert_eq!(changes.since(&mut cursor, 10), Some(vec![]));
         for n in [1, 2, 3] {
             changes.note(key(n));
         }
-        assert_eq!(changes.since(&mut place, 2), Some(vec![key(1), key(2)]));
-        assert_eq!(changes.since(&mut place, 2), Some(vec![key(3)]));
+        assert_eq!(changes.since(&mut cursor, 2), Some(vec![key(1), key(2)]));
+        assert_eq!(changes.since(&mut cursor, 2), Some(vec![key(3)]));
         changes.note(key(3));
-        assert_eq!(changes.since(&mut place, 2), Some(vec![key(3)]), "written again");
+        assert_eq!(changes.since(&mut cursor, 2), Some(vec![key(3)]), "written again");
         for n in 0..=KEPT as u64 {
             changes.note(key(n + 10));
         }
-        assert_eq!(changes.since(&mut place, 10), None, "too far behind");
-        assert_eq!(changes.since(&mut place, 10), Some(vec![]));
+        assert_eq!(changes.since(&mut cursor, 10), None, "too far behind");
+        assert_eq!(changes.since(&mut cursor, 10), Some(vec![]));
         let restored = Changes::<DialogKey>::new();
-        assert_eq!(restored.since(&mut place, 10), None, "other tables");
+        assert_eq!(restored.since(&mut cursor, 10), None, "other tables");
     }
 }

@@ -45,15 +45,15 @@ pub(crate) struct UnsupportedVersion {
     pub(crate) reads: u32,
 }
 
-/// The place of a command in its session.
+/// The position of a command in its session.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct SessionPosition {
     pub(crate) seq: u64,
     /// The command that must have been applied before it.
     pub(crate) prev: u64,
 }
 
-impl Place {
+impl SessionPosition {
     /// Whether a command that was proposed in `boot` advances `session`, which is a boot and its last
     /// sequence number. False for a duplicate, and for a command whose predecessor was not applied: the
     /// predecessor was lost, and both will be sent again.
@@ -108,14 +108,14 @@ impl Tables {
             return Err(UnsupportedVersion { index, version, reads: self.reads });
         }
         let writer = Writer { version, node: NodeId(node), boot, epoch, index };
-        let mut place = Place { seq, prev };
+        let mut position = SessionPosition { seq, prev };
         let Some(batch) = take_batch(&mut proposal) else {
             let op = proposal.command.and_then(|command| command.op).ok_or(Rejection::Unknown);
-            return Ok(vec![self.apply_command(writer, place, op)]);
+            return Ok(vec![self.apply_command(writer, position, op)]);
         };
         let apply = |op| {
-            let applied = self.apply_command(writer, place, op);
-            place = Place { seq: place.seq.saturating_add(1), prev: place.seq };
+            let applied = self.apply_command(writer, position, op);
+            position = SessionPosition { seq: position.seq.saturating_add(1), prev: position.seq };
             applied
         };
         Ok(batch::unpack(&batch).map(apply).collect())
@@ -124,18 +124,18 @@ impl Tables {
     fn apply_command(
         &mut self,
         writer: Writer,
-        place: Place,
+        position: SessionPosition,
         mut op: Result<Op, Rejection>,
     ) -> Applied {
         let has_session = writer.node.0 != 0;
-        let origin = Origin { node: writer.node, boot: writer.boot, seq: place.seq };
+        let origin = Origin { node: writer.node, boot: writer.boot, seq: position.seq };
         let mut applied = Applied {
             index: writer.index,
             origin: has_session.then_some(origin),
             outcome: None,
             effects: Vec::new(),
         };
-        if has_session && !place.is_next(writer.boot, self.session_of(writer.node)) {
+        if has_session && !position.is_next(writer.boot, self.session_of(writer.node)) {
             return applied;
         }
         if let Ok(Op::PatchDialog(patch)) = &op

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use sbc_proto::cluster::v1 as pb;
 
-use super::changes::ChangePlace;
+use super::changes::ChangeCursor;
 use super::cow::CowMap;
 use super::record::{Item, ItemKey};
 use super::tables::Tables;
@@ -121,10 +121,10 @@ impl Tables {
         ItemRows { items: self.rows.items.clone(), clock_ms: self.rows.clock_ms }
     }
 
-    /// Names of items that were written, deleted or expired since `place`, oldest first and at most
-    /// `max`, and advances `place`. `None` if the reader must look at all items.
-    pub fn items_since(&self, place: &mut ChangePlace, max: usize) -> Option<Vec<ItemKey>> {
-        self.item_changes.since(place, max)
+    /// Names of items that were written, deleted or expired since `cursor`, oldest first and at most
+    /// `max`, and advances `cursor`. `None` if the reader must look at all items.
+    pub fn items_since(&self, cursor: &mut ChangeCursor, max: usize) -> Option<Vec<ItemKey>> {
+        self.item_changes.since(cursor, max)
     }
 
     pub(super) fn exec_put_item(&mut self, writer: Writer, op: &pb::PutItem) -> Result {

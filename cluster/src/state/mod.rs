@@ -49,13 +49,13 @@ mod tests;
 mod versions;
 
 pub use address_lists::AddressList;
-pub use changes::ChangePlace;
+pub use changes::ChangeCursor;
 pub(crate) use digest::Hasher;
 #[cfg(test)]
 pub(crate) use digest::spread;
 pub(crate) use eligibility::{Conditions, is_drain_mark};
 pub(crate) use entry::{
-    Applied, Origin, Place, UnsupportedVersion, format_of_entry, may_change_owners,
+    Applied, Origin, SessionPosition, UnsupportedVersion, format_of_entry, may_change_owners,
 };
 pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
 pub use outages::{Correction, Outages};
@@ -145,7 +145,7 @@ impl Effect {
     }
 }
 
-/// Origin of a command: the node that wrote it, the format version, and the place in the log.
+/// Origin of a command: the node that wrote it, the format version, and the position in the log.
 #[derive(Clone, Copy)]
 struct Writer {
     version: u32,

@@ -364,29 +364,33 @@ impl Tables {
     /// they should all move to. This happens because an address that is declared while its group
     /// moves stays behind.
     pub(crate) fn scattered_groups(&self) -> Vec<(u32, NodeId)> {
-        let mut places: BTreeMap<u32, Vec<(Next, NodeId)>> = BTreeMap::new();
+        let mut successors: BTreeMap<u32, Vec<(Next, NodeId)>> = BTreeMap::new();
         for (_, row) in self.addresses() {
-            let place = match row.next {
+            let successor = match row.next {
                 Next::Stay => row.holder,
                 Next::Move(to) => Some(to),
                 Next::Delete => None,
             };
-            places.entry(row.group).or_default().extend(place.map(|place| (row.next, place)));
+            successors
+                .entry(row.group)
+                .or_default()
+                .extend(successor.map(|successor| (row.next, successor)));
         }
         let eligible = self.eligible();
-        let target = |(group, places): (u32, Vec<(Next, NodeId)>)| {
-            let (_, first) = *places.first()?;
-            if places.iter().all(|(_, place)| *place == first) {
+        let target = |(group, successors): (u32, Vec<(Next, NodeId)>)| {
+            let (_, first) = *successors.first()?;
+            if successors.iter().all(|(_, successor)| *successor == first) {
                 return None;
             }
             // A move that is under way takes precedence. A move to the group's first holder has no
             // effect.
             let holder = self.holder_of(group);
-            let moves = places.iter().find(|(next, _)| *next != Next::Stay);
-            let (_, to) = moves.or(places.iter().find(|(_, place)| Some(*place) != holder))?;
+            let moves = successors.iter().find(|(next, _)| *next != Next::Stay);
+            let (_, to) =
+                moves.or(successors.iter().find(|(_, successor)| Some(*successor) != holder))?;
             eligible.contains(to).then_some((group, *to))
         };
-        places.into_iter().filter_map(target).collect()
+        successors.into_iter().filter_map(target).collect()
     }
 
     pub(super) fn exec_release_addresses(

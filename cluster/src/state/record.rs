@@ -207,8 +207,8 @@ impl Dialog {
     ) -> Dialog {
         let hasher = Hasher::new(1).bytes(&key.0).u64(index).u64(u64::from(group));
         let hasher = lookups.iter().fold(hasher, |hasher, lookup| hasher.u64(*lookup));
-        let print = hasher.bytes(value).finish().to_le_bytes();
-        let rest = Packed::new(&[index, lookups.len() as u64], lookups, &[&print, value]);
+        let fingerprint = hasher.bytes(value).finish().to_le_bytes();
+        let rest = Packed::new(&[index, lookups.len() as u64], lookups, &[&fingerprint, value]);
         Dialog { owner, group, rest }
     }
 
@@ -216,8 +216,8 @@ impl Dialog {
         let ([index, lookups], rest) = self.rest.numbers();
         let bytes = usize::try_from(lookups).unwrap_or(0) * size_of::<u64>();
         let (lookups, rest) = rest.split_at_checked(bytes).unwrap_or((&[], rest));
-        let (print, value) = rest.split_first_chunk().unwrap_or((&[0; 16], rest));
-        (index, lookups.as_chunks().0, value, u128::from_le_bytes(*print))
+        let (fingerprint, value) = rest.split_first_chunk().unwrap_or((&[0; 16], rest));
+        (index, lookups.as_chunks().0, value, u128::from_le_bytes(*fingerprint))
     }
 
     /// The log index of the last write.

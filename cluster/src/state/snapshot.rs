@@ -24,7 +24,7 @@ const MAGIC: &[u8; 8] = b"SBCSNAP1";
 /// A row's value is at most 256 KiB.
 const FRAME_BYTES_MAX: u32 = 512 * 1024;
 
-/// The place of a snapshot in the log, and the members at that time.
+/// The position of a snapshot in the log, and the members at that time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Position {
     pub(crate) index: u64,
@@ -80,7 +80,7 @@ impl Tables {
     ) -> Result<(Self, Position), SnapshotError> {
         read_magic(input)?;
         let header = read_frame(input)?.ok_or(SnapshotError::Damaged("no header"))?;
-        let mut print = Hasher::new(10).bytes(&header);
+        let mut fingerprint = Hasher::new(10).bytes(&header);
         let header = pb::SnapshotHeader::decode(header)
             .map_err(|_| SnapshotError::Damaged("header does not decode"))?;
         if header.version > reads {
@@ -98,14 +98,14 @@ impl Tables {
         tables.rows.sweep = header.sweep;
         tables.rows.versions.row_writes = header.row_writes;
         while let Some(frame) = read_frame(input)? {
-            print = print.bytes(&frame);
+            fingerprint = fingerprint.bytes(&frame);
             let record = pb::SnapshotRecord::decode(frame)
                 .map_err(|_| SnapshotError::Damaged("row does not decode"))?;
             // The digest would not notice an unknown row of a later version.
             let record = record.record.ok_or(SnapshotError::Damaged("unknown row"))?;
             tables.load(record).ok_or(SnapshotError::Damaged("row is malformed"))?;
         }
-        if read_end(input, print)? != tables.digest() {
+        if read_end(input, fingerprint)? != tables.digest() {
             return Err(SnapshotError::Damaged("digest differs"));
         }
         Ok((tables, position(header)))
@@ -181,7 +181,7 @@ impl Frozen {
     /// Writes the whole snapshot; returns its size in bytes.
     pub(crate) fn write(&self, at: &Position, out: &mut impl Write) -> io::Result<u64> {
         let rows = &self.0;
-        let mut out = Frames { out, scratch: Vec::new(), bytes: 0, print: Hasher::new(10) };
+        let mut out = Frames { out, scratch: Vec::new(), bytes: 0, fingerprint: Hasher::new(10) };
         out.raw(MAGIC)?;
         out.frame(&header(rows, at))?;
         for (id, node) in &*rows.nodes {
@@ -253,8 +253,8 @@ impl Frozen {
         }
         out.raw(&0u32.to_be_bytes())?;
         out.raw(&rows.digest().to_be_bytes())?;
-        let print = out.print.finish();
-        out.raw(&print.to_be_bytes())?;
+        let fingerprint = out.fingerprint.finish();
+        out.raw(&fingerprint.to_be_bytes())?;
         out.out.flush()?;
         Ok(out.bytes)
     }
@@ -265,7 +265,7 @@ struct Frames<'a, W> {
     scratch: Vec<u8>,
     bytes: u64,
     /// The fingerprint of all frames so far.
-    print: Hasher,
+    fingerprint: Hasher,
 }
 
 impl<W: Write> Frames<'_, W> {
@@ -281,7 +281,7 @@ impl<W: Write> Frames<'_, W> {
         let len = u32::try_from(scratch.len()).map_err(io::Error::other)?;
         self.raw(&len.to_be_bytes())?;
         self.raw(&scratch)?;
-        self.print = self.print.bytes(&scratch);
+        self.fingerprint = self.fingerprint.bytes(&scratch);
         self.scratch = scratch;
         Ok(())
     }
@@ -294,11 +294,11 @@ impl<W: Write> Frames<'_, W> {
 /// Checks the fingerprint of a snapshot. Returns the digest in the file, which only its tables can prove.
 pub(crate) fn check_frames(input: &mut impl Read) -> Result<u128, SnapshotError> {
     read_magic(input)?;
-    let mut print = Hasher::new(10);
+    let mut fingerprint = Hasher::new(10);
     while let Some(frame) = read_frame(input)? {
-        print = print.bytes(&frame);
+        fingerprint = fingerprint.bytes(&frame);
     }
-    read_end(input, print)
+    read_end(input, fingerprint)
 }
 
 fn read_magic(input: &mut impl Read) -> Result<(), SnapshotError> {
@@ -308,11 +308,11 @@ fn read_magic(input: &mut impl Read) -> Result<(), SnapshotError> {
 }
 
 /// Compares the fingerprint with that of the frames, and returns the digest.
-fn read_end(input: &mut impl Read, print: Hasher) -> Result<u128, SnapshotError> {
+fn read_end(input: &mut impl Read, fingerprint: Hasher) -> Result<u128, SnapshotError> {
     let (mut digest, mut whole) = ([0u8; 16], [0u8; 16]);
     input.read_exact(&mut digest)?;
     input.read_exact(&mut whole)?;
-    if u128::from_be_bytes(whole) != print.finish() {
+    if u128::from_be_bytes(whole) != fingerprint.finish() {
         return Err(SnapshotError::Damaged("fingerprint differs"));
     }
     Ok(u128::from_be_bytes(digest))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sbc_proto::cluster::v1 as pb;
 
 use super::OLDEST_FORMAT;
-use super::changes::{ChangePlace, Changes};
+use super::changes::{ChangeCursor, Changes};
 use super::cow::CowMap;
 use super::digest::Hasher;
 use super::lookups::Lookups;
@@ -128,10 +128,10 @@ impl Tables {
         self.rows.dialogs.iter().filter(move |(_, dialog)| dialog.owner == owner)
     }
 
-    /// Keys of dialogs that were written, moved or removed since `place`, oldest first and at most
-    /// `max`, and advances `place`. `None` if the reader must look at all dialogs.
-    pub fn dialogs_since(&self, place: &mut ChangePlace, max: usize) -> Option<Vec<DialogKey>> {
-        self.changes.since(place, max)
+    /// Keys of dialogs that were written, moved or removed since `cursor`, oldest first and at most
+    /// `max`, and advances `cursor`. `None` if the reader must look at all dialogs.
+    pub fn dialogs_since(&self, cursor: &mut ChangeCursor, max: usize) -> Option<Vec<DialogKey>> {
+        self.changes.since(cursor, max)
     }
 
     /// The contacts of an AOR that have not expired.

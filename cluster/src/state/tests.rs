@@ -605,7 +605,7 @@ fn unknown_fields_of_a_later_release_are_passed_over() {
     // Add an unknown field to every frame of a snapshot.
     let bytes = snapshot(&plain.tables);
     let (magic, mut rest) = bytes.split_at(8);
-    let (mut longer, mut print) = (magic.to_vec(), Hasher::new(10));
+    let (mut longer, mut fingerprint) = (magic.to_vec(), Hasher::new(10));
     loop {
         let (len, tail) = rest.split_at(4);
         let len = u32::from_be_bytes(len.try_into().unwrap());
@@ -613,11 +613,11 @@ fn unknown_fields_of_a_later_release_are_passed_over() {
         if frame.is_empty() {
             longer.extend_from_slice(&[0; 4]);
             longer.extend_from_slice(&tail[..16]);
-            longer.extend_from_slice(&print.finish().to_be_bytes());
+            longer.extend_from_slice(&fingerprint.finish().to_be_bytes());
             break;
         }
         let frame = [frame, &UNKNOWN_FIELD].concat();
-        print = print.bytes(&frame);
+        fingerprint = fingerprint.bytes(&frame);
         longer.extend_from_slice(&u32::try_from(frame.len()).unwrap().to_be_bytes());
         longer.extend_from_slice(&frame);
         rest = tail;

@@ -73,14 +73,14 @@ fn fingerprint(row: u64, bytes: &[u8]) -> [u8; SEAL_BYTES] {
 
 /// The bytes of a row, followed by a fingerprint of these bytes and the row number.
 fn seal(row: u64, mut bytes: Vec<u8>) -> Vec<u8> {
-    let print = fingerprint(row, &bytes);
-    bytes.extend_from_slice(&print);
+    let checksum = fingerprint(row, &bytes);
+    bytes.extend_from_slice(&checksum);
     bytes
 }
 
 fn sealed(row: u64, bytes: &[u8]) -> Result<&[u8], StoreError> {
     match bytes.split_last_chunk() {
-        Some((bytes, print)) if *print == fingerprint(row, bytes) => Ok(bytes),
+        Some((bytes, checksum)) if *checksum == fingerprint(row, bytes) => Ok(bytes),
         Some(_) | None if row >= row_of(HARD_STATE) => Err(damaged("a fact has rotted")),
         Some(_) | None => Err(damaged(format!("entry {row} has rotted"))),
     }

@@ -96,24 +96,24 @@ async fn scenario() {
         !b.owned_addresses().is_empty() || !c.owned_addresses().is_empty()
     });
     println!("address taken over after {:?}", lost_at.elapsed());
-    let heir = if c.owned_addresses().is_empty() { &b } else { &c };
-    let owner = heir.read(|tables| tables.dialog(&key(4)).map(|dialog| dialog.owner));
-    assert_eq!(owner, Some(heir.id()), "the call goes with its address");
-    let spread = heir.read(|tables| tables.dialogs_of(a_id).count());
+    let successor = if c.owned_addresses().is_empty() { &b } else { &c };
+    let owner = successor.read(|tables| tables.dialog(&key(4)).map(|dialog| dialog.owner));
+    assert_eq!(owner, Some(successor.id()), "the call goes with its address");
+    let spread = successor.read(|tables| tables.dialogs_of(a_id).count());
     assert_eq!(spread, 0, "nothing stays with the dead");
     // A change is visible in the tables before its event is sent.
     let adopted = |event: &Event| match event {
         Event::AdoptDialogs { dialogs, .. } => dialogs.contains(&key(4)),
         _ => false,
     };
-    wait_for(if heir.id() == c.id() { &mut c_events } else { &mut b_events }, adopted).await;
+    wait_for(if successor.id() == c.id() { &mut c_events } else { &mut b_events }, adopted).await;
 
     // Enough writes to cause snapshots, so that the returning node cannot catch up from the log.
-    let before = heir.status().core.snapshot;
+    let before = successor.status().core.snapshot;
     for n in 10..200 {
-        put(heir, n, 0).await;
+        put(successor, n, 0).await;
     }
-    until("the writes have caused a snapshot", WAIT, || heir.status().core.snapshot > before);
+    until("the writes have caused a snapshot", WAIT, || successor.status().core.snapshot > before);
     // The index of an automatic snapshot depends on how long the disk took for the one before it.
     // Either survivor may lead, so both must drop the entries.
     for survivor in [&b, &c] {
@@ -137,9 +137,9 @@ async fn scenario() {
 
     // Relay a message between nodes.
     let mut relayed = a.relayed();
-    until("connected", WAIT, || heir.relay(a.id(), Bytes::from_static(b"hello")).is_ok());
+    until("connected", WAIT, || successor.relay(a.id(), Bytes::from_static(b"hello")).is_ok());
     let item = tokio::time::timeout(WAIT, relayed.next()).await.expect("in time");
-    assert_eq!(item, Some((heir.id(), Bytes::from_static(b"hello"))));
+    assert_eq!(item, Some((successor.id(), Bytes::from_static(b"hello"))));
     // All nodes derive the same key from the cluster's secret, and another one for another purpose.
     let key = a.secret("nonces");
     assert!(key.is_some() && key == b.secret("nonces") && key == c.secret("nonces"));

@@ -47,15 +47,15 @@ impl Bed {
     fn new(
         name: &'static str,
         frames: Vec<Frame>,
-        way: Option<KernelMode>,
+        backend: Option<KernelMode>,
         mark: Option<u8>,
     ) -> Bed {
         let net = traffic::net(true);
         let sender = Sender::open(&net.a, "eth0");
-        let offload = way.map(|way| {
+        let offload = backend.map(|backend| {
             // The senders finish their checksums, as if the packets came from a wire.
             let wires = if name == "nft by wire" { vec!["sa".to_owned()] } else { Vec::new() };
-            let mut offload = opened_by(&net.sbc, way, wires);
+            let mut offload = opened_by(&net.sbc, backend, wires);
             net.sbc.run(|| traffic::install_marked(offload.as_mut(), 0..frames.len(), mark));
             offload
         });
@@ -141,13 +141,13 @@ fn kernel_ways(flows: usize) {
     for bed in places.as_flattened_mut() {
         bed.check(SLICES * 2 * packets);
     }
-    let mean = |way: usize| {
-        let deciles = places.iter().map(|beds| clock::decile(beds[way].nanos.clone()));
+    let mean = |backend: usize| {
+        let deciles = places.iter().map(|beds| clock::decile(beds[backend].nanos.clone()));
         deciles.sum::<f64>() / PLACES as f64
     };
     let (drop, plain) = (mean(0), mean(1));
-    for (way, bed) in places[0].iter().enumerate().skip(1) {
-        let (name, nanos) = (bed.name, mean(way) - drop);
+    for (backend, bed) in places[0].iter().enumerate().skip(1) {
+        let (name, nanos) = (bed.name, mean(backend) - drop);
         println!("{flows:>6} flows  {name:<12} {nanos:>7.0} ns  {:.2}", nanos / (plain - drop));
     }
 }
@@ -160,13 +160,13 @@ pub(crate) fn with_drop(net: &Net, body: impl FnOnce() -> f64) -> f64 {
     result
 }
 
-pub(crate) fn opened(sbc: &Ns, way: KernelMode) -> Box<dyn Offload> {
-    opened_by(sbc, way, Vec::new())
+pub(crate) fn opened(sbc: &Ns, backend: KernelMode) -> Box<dyn Offload> {
+    opened_by(sbc, backend, Vec::new())
 }
 
-fn opened_by(sbc: &Ns, way: KernelMode, wires: Vec<String>) -> Box<dyn Offload> {
+fn opened_by(sbc: &Ns, backend: KernelMode, wires: Vec<String>) -> Box<dyn Offload> {
     sbc.run(|| {
-        let opened = open(&KernelConfig { way, wires, ..KernelConfig::default() });
+        let opened = open(&KernelConfig { backend, wires, ..KernelConfig::default() });
         opened.offload.unwrap_or_else(|| panic!("{}", opened.report.status().reason))
     })
 }

@@ -32,11 +32,11 @@ pub(crate) fn run() {
 
 /// The memory before the first flow, and the growth per flow.
 fn grown<const N: usize>(
-    way: KernelMode,
+    backend: KernelMode,
     measure: impl Fn() -> [usize; N] + Sync,
 ) -> ([usize; N], [f64; N]) {
     let net = traffic::net(true);
-    let mut offload = opened(&net.sbc, way);
+    let mut offload = opened(&net.sbc, backend);
     net.sbc.run(|| {
         let empty = measure();
         let [small, large] = [0..CALLS[0], CALLS[0]..CALLS[1]].map(|calls| {

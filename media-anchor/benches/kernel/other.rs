@@ -22,9 +22,9 @@ pub(crate) fn rate() {
     println!(
         "calls installed and removed, {AT_ONCE} at once; CPU of the driver thread, median of {ROUNDS}"
     );
-    for way in WAYS {
+    for backend in WAYS {
         let net = traffic::net(true);
-        let mut offload = opened(&net.sbc, way);
+        let mut offload = opened(&net.sbc, backend);
         net.sbc.run(|| {
             traffic::install(offload.as_mut(), 1);
             offload.apply(
@@ -71,7 +71,7 @@ pub(crate) fn latency() {
         ["ip_forward", "ebpf", "nftables"].map(|name| (name, Vec::new())).into();
     for _ in 0..3 {
         for (name, samples) in &mut ways {
-            let way = match *name {
+            let backend = match *name {
                 "ebpf" => KernelMode::Ebpf,
                 "nftables" => KernelMode::Nftables,
                 _ => {
@@ -81,7 +81,7 @@ pub(crate) fn latency() {
                     continue;
                 }
             };
-            let mut offload = opened(&net.sbc, way);
+            let mut offload = opened(&net.sbc, backend);
             net.sbc.run(|| traffic::install(offload.as_mut(), 1));
             measure(&net, "10.1.0.1:20000", SAMPLES, samples);
             net.sbc.run(|| drop(offload));

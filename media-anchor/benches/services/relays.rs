@@ -42,7 +42,8 @@ pub(crate) fn ours(net: &Net, service: Service) -> Option<Box<dyn Relay>> {
     let anchor = net.sbc.run(|| {
         let offload = match service {
             Service::RecordInKernel => Some(
-                open(&KernelConfig { way: KernelMode::Ebpf, ..KernelConfig::default() }).offload?,
+                open(&KernelConfig { backend: KernelMode::Ebpf, ..KernelConfig::default() })
+                    .offload?,
             ),
             Service::Plain | Service::Transcode(_) | Service::Record => None,
         };

@@ -66,15 +66,15 @@ struct Load {
 }
 
 /// Measures one way in namespaces of its own. `None` if its relay is not installed.
-pub(crate) fn run(way: RelayKind, suite: Suite, options: &Options) -> Option<LoadResult> {
+pub(crate) fn run(backend: RelayKind, suite: Suite, options: &Options) -> Option<LoadResult> {
     let net = network();
-    let mut relay = Relay::start(&net, way, suite, options)?;
+    let mut relay = Relay::start(&net, backend, suite, options)?;
     let calls = net.sbc.run(|| {
         let call = |index| (endpoints(index), relay.call(index, endpoints(index)));
         (0..options.calls).map(call).collect::<Vec<_>>()
     });
     let end = WARM_UP_TICKS + usize::try_from(options.time.as_millis()).expect("short runs");
-    let mut load = Load::new(&net, prepare(way, suite, &calls, end));
+    let mut load = Load::new(&net, prepare(backend, suite, &calls, end));
     load.talk(0..WARM_UP_TICKS);
     load.delays_us.clear();
 
@@ -86,8 +86,11 @@ pub(crate) fn run(way: RelayKind, suite: Suite, options: &Options) -> Option<Loa
     let whole = machine_before.cpu_since();
 
     let sent = load.ticks[WARM_UP_TICKS..].iter().flatten().map(Vec::len).sum::<usize>() as f64;
-    assert!(way == RelayKind::Discard || !load.delays_us.is_empty(), "no audio has come through");
-    if matches!(way, RelayKind::Ours | RelayKind::OursWithFirewall) && !relay.has_bypassed() {
+    assert!(
+        backend == RelayKind::Discard || !load.delays_us.is_empty(),
+        "no audio has come through"
+    );
+    if matches!(backend, RelayKind::Ours | RelayKind::OursWithFirewall) && !relay.has_bypassed() {
         println!("a row of the bypass has measured sockets: the bypass does not work here");
     }
     load.delays_us.sort_by(f64::total_cmp);
@@ -118,15 +121,15 @@ fn endpoints(call: usize) -> [SocketAddr; 2] {
 
 /// The frames of all ticks. `calls` has the endpoints of each call, and the addresses that they send to.
 fn prepare(
-    way: RelayKind,
+    backend: RelayKind,
     suite: Suite,
     calls: &[([SocketAddr; 2], [SocketAddr; 2])],
     ticks: usize,
 ) -> Vec<[Vec<Vec<u8>>; 2]> {
-    let encrypts = !matches!(way, RelayKind::Discard | RelayKind::Forward);
+    let encrypts = !matches!(backend, RelayKind::Discard | RelayKind::Forward);
     let mut senders: Vec<Sender> = calls.iter().map(|_| Sender::new(&key(suite))).collect();
     let mut frames = |tick: usize, side: usize| {
-        let device = if way == RelayKind::Discard { 9 } else { [1, 2][side] };
+        let device = if backend == RelayKind::Discard { 9 } else { [1, 2][side] };
         let due = calls.iter().zip(&mut senders).enumerate().skip(tick % SLOTS).step_by(SLOTS);
         let frames = due.map(|(call, ((from, to), sender))| {
             let mut packet = packet(2 * call + side, tick);

@@ -99,14 +99,14 @@ fn main() {
     let mut tables: Vec<Table> = suites.map(|(_, suite)| Table::new(suite)).collect();
     let mut forwarded = Vec::new();
     for _ in 0..rounds {
-        let run = |way, suite| load::run(way, suite, &options);
+        let run = |backend, suite| load::run(backend, suite, &options);
         let base = run(RelayKind::Discard, Suite::AesCm128HmacSha1_80).expect("needs no relay");
         forwarded
             .extend(run(RelayKind::Forward, Suite::AesCm128HmacSha1_80).map(|row| row.less(&base)));
         for table in &mut tables {
             table.cipher_ns.push(load::cipher_ns(table.suite, options.calls));
-            for (_, way, outcomes) in &mut table.rows {
-                outcomes.extend(run(*way, table.suite).map(|row| row.less(&base)));
+            for (_, backend, outcomes) in &mut table.rows {
+                outcomes.extend(run(*backend, table.suite).map(|row| row.less(&base)));
             }
         }
     }
@@ -123,12 +123,12 @@ fn main() {
 impl Table {
     fn new(suite: Suite) -> Table {
         let relays = RELAYS.into_iter().filter(|(name, _)| is_chosen("only", name));
-        let rows = relays.map(|(name, way)| (name, way, Vec::new())).collect();
+        let rows = relays.map(|(name, backend)| (name, backend, Vec::new())).collect();
         Table { suite, cipher_ns: Vec::new(), rows }
     }
 
     fn median(&self, kind: RelayKind) -> Option<LoadResult> {
-        LoadResult::median(&self.rows.iter().find(|(_, way, _)| *way == kind)?.2)
+        LoadResult::median(&self.rows.iter().find(|(_, backend, _)| *backend == kind)?.2)
     }
 
     fn print(&self, forwarded: LoadResult) {

@@ -51,22 +51,22 @@ impl Relay {
     /// `None` if rtpengine is not installed.
     pub(crate) fn start(
         net: &Net,
-        way: RelayKind,
+        backend: RelayKind,
         suite: Suite,
         options: &Options,
     ) -> Option<Relay> {
-        match way {
+        match backend {
             RelayKind::Discard => Some(Relay::None),
             RelayKind::Forward => {
                 net.sbc.sysctl("ipv4/ip_forward", "1");
                 Some(Relay::None)
             }
             RelayKind::Ours | RelayKind::OursBySockets => {
-                Some(net.sbc.run(|| ours(way, suite, options)))
+                Some(net.sbc.run(|| ours(backend, suite, options)))
             }
             RelayKind::OursWithFirewall => Some(net.sbc.run(|| {
                 load_firewall();
-                ours(way, suite, options)
+                ours(backend, suite, options)
             })),
             RelayKind::Rtpengine => {
                 let child = Rtpengine::spawn(SIDES, Some(&net.sbc.path()))?;
@@ -121,11 +121,11 @@ fn load_firewall() {
     assert_eq!(code, 0, "{said}");
 }
 
-fn ours(way: RelayKind, suite: Suite, options: &Options) -> Relay {
+fn ours(backend: RelayKind, suite: Suite, options: &Options) -> Relay {
     let mut config = sides::config();
     config.relay_threads = options.threads;
     config.bypass =
-        if way == RelayKind::OursBySockets { BypassMode::Off } else { BypassMode::Auto };
+        if backend == RelayKind::OursBySockets { BypassMode::Off } else { BypassMode::Auto };
     config.coalesce = options.coalesce.unwrap_or(config.coalesce);
     let offload = open(&KernelConfig::default()).offload;
     let anchor = MediaAnchor::start(config, offload).expect("starts");

@@ -212,8 +212,8 @@ impl Writer {
     /// Writes the length into the header, with as many bytes as are still to come.
     fn set_length(&mut self, coming: usize) {
         let len = u16::try_from(self.data.len() + coming - HEADER).unwrap_or(0);
-        if let Some(place) = self.data.get_mut(2..4) {
-            place.copy_from_slice(&len.to_be_bytes());
+        if let Some(slot) = self.data.get_mut(2..4) {
+            slot.copy_from_slice(&len.to_be_bytes());
         }
     }
 }

@@ -10,7 +10,9 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use media_dsp::{Header, Sorted, Sorter, SorterLimits, Transcoded, Transcoder, TranscodingPlan};
+use media_dsp::{
+    Header, ReorderBuffer, ReorderLimits, Sorted, Transcoded, Transcoder, TranscodingPlan,
+};
 use media_types::{AudioCodec, AudioFormat, Transcoding};
 
 type Packet = (Header, Vec<u8>);
@@ -23,19 +25,20 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (from, to) = format(1).zip(format(2)).ok_or("the arguments are two codecs")?;
     let formats = [Transcoding { from, to }].into();
     let mut transcoder = Transcoder::new(TranscodingPlan { formats, ..TranscodingPlan::default() });
-    let mut sorter = Sorter::new(SorterLimits::SPEECH);
+    let mut reorder_buffer = ReorderBuffer::new(ReorderLimits::SPEECH);
     let began = Instant::now();
     for line in std::io::stdin().lines() {
         let (arrival, packet) = parse(&line?).ok_or("a line is not a packet")?;
         let now = began + arrival;
-        while let Some(at) = sorter.deadline().filter(|at| *at < now) {
-            sorter.expire(at, |sorted| send(&mut transcoder, at - began, sorted));
+        while let Some(at) = reorder_buffer.deadline().filter(|at| *at < now) {
+            reorder_buffer.expire(at, |sorted| send(&mut transcoder, at - began, sorted));
         }
         let sequence = packet.0.sequence;
-        sorter.push(now, 0, sequence, packet, |sorted| send(&mut transcoder, arrival, sorted));
+        reorder_buffer
+            .push(now, 0, sequence, packet, |sorted| send(&mut transcoder, arrival, sorted));
     }
-    while let Some(at) = sorter.deadline() {
-        sorter.expire(at, |sorted| send(&mut transcoder, at - began, sorted));
+    while let Some(at) = reorder_buffer.deadline() {
+        reorder_buffer.expire(at, |sorted| send(&mut transcoder, at - began, sorted));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `codec` | payloads to samples and back |
-//! | `sorter` | late and reordered packets back in order |
+//! | `reorder_buffer` | late and reordered packets back in order |
 //! | `transcode` | one direction of a stream from one codec to another |
 //! | `dtmf` | DTMF as RFC 4733 events and as in-band tones |
 //! | `sound` | announcements, music on hold and ringback tones, ready to send |
@@ -19,9 +19,9 @@ mod library;
 mod mos;
 mod packet;
 mod record;
+mod reorder_buffer;
 mod resample;
 mod signal;
-mod sorter;
 mod sound;
 mod transcode;
 
@@ -34,8 +34,8 @@ pub use library::library_function;
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};
+pub use reorder_buffer::{ReorderBuffer, ReorderLimits, Sorted};
 pub use resample::Resampler;
 pub use signal::Rate;
-pub use sorter::{Sorted, Sorter, SorterLimits};
 pub use sound::{Mp3, Sound, SoundError, read_wav, resampled, without_id3};
 pub use transcode::{TimestampScale, Tones, Transcoded, Transcoder, TranscodingPlan};

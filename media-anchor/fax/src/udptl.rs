@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use media_dsp::{Sorted, Sorter, SorterLimits};
+use media_dsp::{ReorderBuffer, ReorderLimits, Sorted};
 
 /// The number of redundant packets in a sent datagram, if they fit. An unrecovered loss fails the
 /// fax.
@@ -11,7 +11,7 @@ const COPIES_MAX: usize = 3;
 /// The longest datagram that is read.
 pub(crate) const DATAGRAM_MAX: usize = 1_500;
 /// A fax bears delay better than loss: T.30 waits seconds for an answer.
-pub(crate) const SORTER_LIMITS: SorterLimits = SorterLimits {
+pub(crate) const REORDER_LIMITS: ReorderLimits = ReorderLimits {
     first_wait: Duration::from_millis(120),
     shortest_wait: Duration::from_millis(80),
     longest_wait: Duration::from_millis(200),
@@ -84,14 +84,14 @@ fn with_length(packet: &[u8]) -> Vec<u8> {
 /// Delivers the packets of one sender in order, each once.
 #[derive(Debug)]
 pub(crate) struct Receiver {
-    sorter: Sorter<Vec<u8>>,
+    reorder_buffer: ReorderBuffer<Vec<u8>>,
     /// The number of the next packet to deliver.
     number: u16,
 }
 
 impl Default for Receiver {
     fn default() -> Receiver {
-        Receiver { sorter: Sorter::new(SORTER_LIMITS), number: 0 }
+        Receiver { reorder_buffer: ReorderBuffer::new(REORDER_LIMITS), number: 0 }
     }
 }
 
@@ -105,7 +105,7 @@ impl Receiver {
         mut out: impl FnMut(u16, &[u8]),
     ) -> Result<(), BadDatagram> {
         let Datagram { sequence, mut packets } = Datagram::parse(datagram).ok_or(BadDatagram)?;
-        let continues = self.sorter.continues(0, sequence);
+        let continues = self.reorder_buffer.continues(0, sequence);
         if !continues {
             // Senders count from 0.
             let sent = usize::from(sequence) + 1;
@@ -117,18 +117,18 @@ impl Receiver {
             earlier -= 1;
             let sequence = sequence.wrapping_sub(earlier);
             // An old copy does not mean that the sender began again.
-            if packet.is_empty() || (continues && !self.sorter.continues(0, sequence)) {
+            if packet.is_empty() || (continues && !self.reorder_buffer.continues(0, sequence)) {
                 continue;
             }
             let deliver = |sorted| deliver(&mut self.number, sorted, &mut out);
-            self.sorter.push(now, 0, sequence, packet.to_vec(), deliver);
+            self.reorder_buffer.push(now, 0, sequence, packet.to_vec(), deliver);
         }
         Ok(())
     }
 
     /// Calls `out` for the packets that have waited long enough for an earlier one.
     pub(crate) fn expire(&mut self, now: Instant, mut out: impl FnMut(u16, &[u8])) {
-        self.sorter.expire(now, |sorted| deliver(&mut self.number, sorted, &mut out));
+        self.reorder_buffer.expire(now, |sorted| deliver(&mut self.number, sorted, &mut out));
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
         for datagram in datagrams {
             receiver.receive(now, datagram, &mut out).unwrap();
         }
-        receiver.expire(now + SORTER_LIMITS.longest_wait, out);
+        receiver.expire(now + REORDER_LIMITS.longest_wait, out);
         packets
     }
 

@@ -98,15 +98,15 @@ impl InternalNetwork {
 
     /// Opens a socket at a free port of `ip`; `None` if there is none.
     pub fn bind(self: &Arc<Self>, ip: IpAddr) -> Option<InternalSocket> {
-        let places = self.sockets.get_or_init(|| PORTS.map(|_| ArcSwapOption::empty()).collect());
+        let slots = self.sockets.get_or_init(|| PORTS.map(|_| ArcSwapOption::empty()).collect());
         let (queue, received) = sync_channel(SOCKET_DATAGRAMS_MAX);
         for _ in PORTS {
-            let index = self.tried.fetch_add(1, Ordering::Relaxed) % places.len();
+            let index = self.tried.fetch_add(1, Ordering::Relaxed) % slots.len();
             let address = SocketAddr::new(ip, PORTS.start() + u16::try_from(index).ok()?);
             let relay_port = AtomicU16::new(0);
             let inlet = Arc::new(SocketInlet { address, relay_port, queue: queue.clone() });
             let free = None::<Arc<SocketInlet>>;
-            if places[index].compare_and_swap(&free, Some(Arc::clone(&inlet))).is_none() {
+            if slots[index].compare_and_swap(&free, Some(Arc::clone(&inlet))).is_none() {
                 let network = Arc::clone(self);
                 return Some(InternalSocket { network, inlet, received, relay: None });
             }
@@ -118,7 +118,7 @@ impl InternalNetwork {
         self.relays.get(self.threads.get()?[pair_of(port)].load(Ordering::Acquire))
     }
 
-    fn place_of(&self, port: u16) -> Option<&ArcSwapOption<SocketInlet>> {
+    fn slot_of(&self, port: u16) -> Option<&ArcSwapOption<SocketInlet>> {
         self.sockets.get()?.get(usize::from(port.checked_sub(*PORTS.start())?))
     }
 }
@@ -167,8 +167,8 @@ impl InternalSocket {
 
 impl Drop for InternalSocket {
     fn drop(&mut self) {
-        if let Some(place) = self.network.place_of(self.address().port()) {
-            place.store(None);
+        if let Some(slot) = self.network.slot_of(self.address().port()) {
+            slot.store(None);
         }
     }
 }
@@ -208,8 +208,8 @@ impl RelayQueue {
     /// # Errors
     /// See [`SocketFull`].
     pub fn send(&self, from_port: u16, to: SocketAddr, data: &[u8]) -> Result<(), SocketFull> {
-        let Some(place) = self.network.place_of(to.port()) else { return Ok(()) };
-        let socket = place.load();
+        let Some(slot) = self.network.slot_of(to.port()) else { return Ok(()) };
+        let socket = slot.load();
         let Some(socket) = socket.as_deref() else { return Ok(()) };
         if socket.address != to || socket.relay_port.load(Ordering::Acquire) != from_port {
             return Ok(());

@@ -1,5 +1,5 @@
 //! The system calls of the event loops of the relay and of signalling: epoll, and `recvmmsg` and
-//! `sendmmsg` for datagrams in batches. All unsafe code on a packet's way is here. So are the queues
+//! `sendmmsg` for datagrams in batches. All unsafe code on a packet's path is here. So are the queues
 //! that replace sockets between the relay and a peer inside the process (`internal.rs`).
 //!
 //! The `recvmmsg` and `sendmmsg` of `nix` are not used: they cannot give each datagram its own

@@ -62,8 +62,8 @@ impl EventTranslator {
             fixed[1] = fixed[1] & 0x80 | to.payload_type;
             fixed[4..].copy_from_slice(&timestamp.to_be_bytes());
         }
-        if let Some(place) = packet.get_mut(payload + 2..payload + 4) {
-            place.copy_from_slice(&duration.to_be_bytes());
+        if let Some(slot) = packet.get_mut(payload + 2..payload + 4) {
+            slot.copy_from_slice(&duration.to_be_bytes());
         }
         Some(later)
     }

@@ -89,7 +89,7 @@ use crate::config::{Learning, OffloadConfig};
 use crate::events::Event;
 use crate::ids::{Component, SessionId};
 use crate::offload::{FlowChange, LastPacket};
-use crate::record::Order;
+use crate::record::RecordCommand;
 use crate::services::Services;
 use crate::stats::DropReason;
 
@@ -98,7 +98,7 @@ use session::{Session, SideState, Stream};
 pub(crate) use standby::standby_flows;
 pub use standby::{StandbySide, StandbyStream};
 use timers::Timers;
-pub(crate) use work::{Done, FaxOrder, FaxStep, Job};
+pub(crate) use work::{Done, FaxCommand, FaxStep, Job};
 
 /// The period in which `tick` must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -331,10 +331,10 @@ pub(crate) enum Output {
     Dropped(DropReason),
     /// Let a worker run a job, and give its result to [`Engine::done`].
     Job(Job),
-    /// Pass an order to the writer of a recording.
-    Record(Order),
-    /// Pass an order to a fax gateway, and give the gateway's output to [`Engine::fax`].
-    Fax(FaxOrder),
+    /// Pass a command to the writer of a recording.
+    Record(RecordCommand),
+    /// Pass a command to a fax gateway, and give the gateway's output to [`Engine::fax`].
+    Fax(FaxCommand),
 }
 
 /// The decision on one datagram.

@@ -96,8 +96,8 @@ impl Engine {
             return Verdict::Consumed;
         }
         match buffer.get_mut(..answer.len()) {
-            Some(place) => {
-                place.copy_from_slice(&answer);
+            Some(slot) => {
+                slot.copy_from_slice(&answer);
                 Verdict::Answer { len: answer.len() }
             }
             None => Verdict::Drop(DropReason::Oversize),

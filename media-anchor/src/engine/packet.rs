@@ -21,17 +21,17 @@ enum Content {
 
 impl Engine {
     /// Judges and counts one datagram received on a port: the first `len` bytes of `buffer`, which
-    /// needs [`rtp::GROWTH_MAX`] more bytes. On the port of a BUNDLE group, `place` becomes the stream
+    /// needs [`rtp::GROWTH_MAX`] more bytes. On the port of a BUNDLE group, `position` becomes the stream
     /// that the datagram belongs to.
     pub(crate) fn packet(
         &mut self,
         now: Instant,
-        place: &mut At,
+        position: &mut At,
         src: SocketAddr,
         buffer: &mut [u8],
         len: usize,
     ) -> Verdict {
-        let at = *place;
+        let at = *position;
         let Some(stream) = self.stream(at) else { return Verdict::Drop(DropReason::NoPeer) };
         let data = buffer.get(..len).unwrap_or_default();
         if stream.side(at.side).negotiates(data) {
@@ -46,7 +46,7 @@ impl Engine {
             return stream.refuse(at, DropReason::Source);
         }
         match content(stream, at, data) {
-            Some(Content::Media(header)) => self.media(now, place, src, header, buffer, len),
+            Some(Content::Media(header)) => self.media(now, position, src, header, buffer, len),
             Some(Content::Rtcp) => {
                 self.learn_from_keepalive(now, at, src);
                 self.rtcp(now, at, src, buffer, len)
@@ -61,13 +61,13 @@ impl Engine {
     fn media(
         &mut self,
         now: Instant,
-        place: &mut At,
+        position: &mut At,
         src: SocketAddr,
         header: Option<RtpHeader>,
         buffer: &mut [u8],
         len: usize,
     ) -> Verdict {
-        let at = *place;
+        let at = *position;
         let Some(session) = self.sessions.get_mut(at.slot as usize) else {
             return Verdict::Drop(DropReason::NoPeer);
         };
@@ -108,8 +108,8 @@ impl Engine {
         else {
             return self.refuse(at, DropReason::Garbage);
         };
-        place.stream = index;
-        self.accepted(now, *place, (Some(header), false), buffer, len)
+        position.stream = index;
+        self.accepted(now, *position, (Some(header), false), buffer, len)
     }
 
     /// Counts a decrypted packet of the endpoint, and relays or processes it. `is_audio_in_fax` is set for

@@ -31,8 +31,8 @@ impl Engine {
     fn expire(&mut self, now: Instant, timer: Timer) -> Option<()> {
         let Timer { slot, stream: index, .. } = timer;
         let session = self.sessions.get_mut(slot as usize).filter(|it| it.id == timer.session)?;
-        let place = &mut session.stream_mut(index)?.work;
-        let mut work = place.take_if(|work| work.timer == Some(timer.at))?;
+        let entry = &mut session.stream_mut(index)?.work;
+        let mut work = entry.take_if(|work| work.timer == Some(timer.at))?;
         let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
         let mut context = StreamContext { now, clock, slot, session, index, outputs, services };
         let next = work.play_on(&mut context);
@@ -66,8 +66,8 @@ impl Engine {
 
     /// Takes the result of an [`Output::Job`](super::Output::Job).
     pub(crate) fn done(&mut self, now: Instant, done: Done) {
-        if let Some(slot) = self.slot(done.place.session) {
-            self.work(now, slot, done.place.stream, |work, context| work.done(context, done));
+        if let Some(slot) = self.slot(done.side_id.session) {
+            self.work(now, slot, done.side_id.stream, |work, context| work.done(context, done));
         }
     }
 

@@ -158,7 +158,7 @@ impl Session {
         self.streams.iter_mut().filter_map(|stream| stream.as_deref_mut())
     }
 
-    /// Streams by `m=` line, including empty places.
+    /// Streams by `m=` line, including empty slots.
     pub(super) fn slots_mut(&mut self) -> impl Iterator<Item = Option<&mut Stream>> {
         self.streams.iter_mut().map(Option::as_deref_mut)
     }

@@ -26,8 +26,8 @@ pub(super) struct Bench {
     pub(super) said: Vec<(Token, SocketAddr)>,
     /// DTLS records, and the packets of the processing.
     pub(super) records: Vec<(Token, SocketAddr, Vec<u8>)>,
-    pub(super) orders: Vec<Order>,
-    pub(super) fax_orders: Vec<FaxOrder>,
+    pub(super) commands: Vec<RecordCommand>,
+    pub(super) fax_commands: Vec<FaxCommand>,
     /// Jobs wait here while `Some`; otherwise they are run at once.
     pub(super) jobs: Option<VecDeque<Job>>,
 }
@@ -71,8 +71,8 @@ impl Bench {
             marks: Vec::new(),
             said: Vec::new(),
             records: Vec::new(),
-            orders: Vec::new(),
-            fax_orders: Vec::new(),
+            commands: Vec::new(),
+            fax_commands: Vec::new(),
             jobs: None,
         }
     }
@@ -224,8 +224,8 @@ impl Bench {
                     Some(jobs) => jobs.push_back(job),
                     None => self.engine.done(self.now, job.run()),
                 },
-                Output::Fax(order) => self.fax_orders.push(order),
-                Output::Record(order) => self.orders.push(order),
+                Output::Fax(command) => self.fax_commands.push(command),
+                Output::Record(command) => self.commands.push(command),
             }
         }
     }

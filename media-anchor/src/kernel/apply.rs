@@ -119,7 +119,7 @@ impl Applier {
         let mut ops = Vec::new();
         // The transaction and index of each operation in the commit; `None` for an inserted
         // deletion.
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         for (t, tx) in batch.iter().enumerate().filter(|(t, _)| done[*t].is_ok()) {
             for (o, op) in tx.iter().enumerate() {
                 if fixes.gone.contains(&(t, o)) {
@@ -127,17 +127,17 @@ impl Applier {
                 }
                 if let (Op::Add(element), true) = (op, fixes.stale.contains(&(t, o))) {
                     ops.push(Op::Delete(element.key));
-                    places.push(None);
+                    positions.push(None);
                 }
                 ops.push(*op);
-                places.push(Some((t, o)));
+                positions.push(Some((t, o)));
             }
         }
         let mut counters = Vec::with_capacity(ops.len());
         let error = match backend.commit(&ops, &mut counters) {
             Ok(()) => {
-                for (place, counted) in places.iter().zip(counters) {
-                    if let Some((t, o)) = place
+                for (position, counted) in positions.iter().zip(counters) {
+                    if let Some((t, o)) = position
                         && let Ok(tx_done) = &mut done[*t]
                     {
                         tx_done[*o] = counted;
@@ -148,7 +148,7 @@ impl Applier {
             Err(error) => error,
         };
         let alone = (ops.len() == 1).then_some(0);
-        let Some(at) = error.at.or(alone).and_then(|at| Some((*ops.get(at)?, *places.get(at)?)))
+        let Some(at) = error.at.or(alone).and_then(|at| Some((*ops.get(at)?, *positions.get(at)?)))
         else {
             return Some(unlocated(error, done));
         };
@@ -158,11 +158,11 @@ impl Applier {
     fn mend(
         &mut self,
         fault: Fault,
-        (op, place): (Op, Option<(usize, usize)>),
+        (op, position): (Op, Option<(usize, usize)>),
         done: &[Result<TxDone, Fault>],
         fixes: &mut Fixes,
     ) -> Option<Attempt> {
-        let Some((t, o)) = place else {
+        let Some((t, o)) = position else {
             // The stale element has disappeared meanwhile, so check again.
             fixes.stale.clear();
             fixes.rounds += 1;

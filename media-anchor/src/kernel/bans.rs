@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::nft::{Ban, BanConfig, BanError, BanSet, BanTarget};
 
-/// Maximum number of orders waiting for the thread.
-const ORDERS_MAX: usize = 4_096;
+/// Maximum number of commands waiting for the thread.
+const COMMANDS_MAX: usize = 4_096;
 /// Maximum number of bans that are sent to the kernel together.
 const ROUND_MAX: usize = 20_000;
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -35,11 +35,11 @@ pub struct BanStatus {
     /// Bans that the kernel does not hold: the set was full, the prefix too wide, or the kernel
     /// refused.
     pub refused: u64,
-    /// Orders refused because the queue was full.
+    /// Commands refused because the queue was full.
     pub overflows: u64,
 }
 
-/// The reason why an order was not accepted.
+/// The reason why a command was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     #[error("bans wait: the kernel takes them more slowly than they come")]
@@ -48,7 +48,7 @@ pub enum NotTaken {
     NoKernel,
 }
 
-enum Order {
+enum BanCommand {
     Ban(Vec<Ban>),
     Lift(Vec<BanTarget>),
     Replace(Vec<Ban>),
@@ -58,16 +58,16 @@ enum Order {
 
 /// The running ban set, shared by all who ban. Dropping it lifts all bans and removes the table.
 pub struct Bans {
-    orders: Option<SyncSender<Order>>,
+    commands: Option<SyncSender<BanCommand>>,
     status: Arc<Mutex<BanStatus>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Bans {
-    /// A ban set without a kernel: all orders are refused. `reason` is shown in the status.
+    /// A ban set without a kernel: all commands are refused. `reason` is shown in the status.
     pub fn off(reason: &str) -> Bans {
         let status = BanStatus { reason: reason.to_owned(), ..BanStatus::default() };
-        Bans { orders: None, status: Arc::new(Mutex::new(status)), thread: None }
+        Bans { commands: None, status: Arc::new(Mutex::new(status)), thread: None }
     }
 
     /// Creates the table in the calling thread's network namespace, replacing one that a dead
@@ -89,11 +89,11 @@ impl Bans {
             reason: "nftables drops at ingress".to_owned(),
             ..BanStatus::default()
         }));
-        let (orders, inbox) = sync_channel(ORDERS_MAX);
+        let (commands, inbox) = sync_channel(COMMANDS_MAX);
         let keeper = Keeper { set, inbox, status: Arc::clone(&status) };
         let body = move || keeper.run();
         match std::thread::Builder::new().name("bans".to_owned()).spawn(body) {
-            Ok(thread) => Bans { orders: Some(orders), status, thread: Some(thread) },
+            Ok(thread) => Bans { commands: Some(commands), status, thread: Some(thread) },
             Err(error) => Bans::off(&format!("no thread: {error}")),
         }
     }
@@ -101,24 +101,24 @@ impl Bans {
     /// Bans sources or changes the end of their bans. Returns at once; the kernel follows within
     /// moments.
     pub fn ban(&self, bans: Vec<Ban>) -> Result<(), NotTaken> {
-        self.order(Order::Ban(bans))
+        self.command(BanCommand::Ban(bans))
     }
 
     /// Lifts bans. Targets that are not banned are ignored.
     pub fn lift(&self, targets: Vec<BanTarget>) -> Result<(), NotTaken> {
-        self.order(Order::Lift(targets))
+        self.command(BanCommand::Lift(targets))
     }
 
     /// Replaces all bans. An empty list lifts all.
     pub fn replace(&self, bans: Vec<Ban>) -> Result<(), NotTaken> {
-        self.order(Order::Replace(bans))
+        self.command(BanCommand::Replace(bans))
     }
 
-    /// The bans in force with their remaining time. Waits up to five seconds for earlier orders, so
+    /// The bans in force with their remaining time. Waits up to five seconds for earlier commands, so
     /// signalling shards must not call it.
     pub fn list(&self) -> Result<Vec<Ban>, NotTaken> {
         let (answer, listed) = sync_channel(1);
-        self.order(Order::List(answer))?;
+        self.command(BanCommand::List(answer))?;
         listed.recv_timeout(ANSWER_TIME).map_err(|_| NotTaken::Behind)
     }
 
@@ -127,9 +127,9 @@ impl Bans {
         self.status.lock().clone()
     }
 
-    fn order(&self, order: Order) -> Result<(), NotTaken> {
-        let Some(orders) = &self.orders else { return Err(NotTaken::NoKernel) };
-        orders.try_send(order).map_err(|_| {
+    fn command(&self, command: BanCommand) -> Result<(), NotTaken> {
+        let Some(commands) = &self.commands else { return Err(NotTaken::NoKernel) };
+        commands.try_send(command).map_err(|_| {
             self.status.lock().overflows += 1;
             NotTaken::Behind
         })
@@ -138,9 +138,9 @@ impl Bans {
 
 impl Drop for Bans {
     fn drop(&mut self) {
-        if let Some(orders) = self.orders.take() {
+        if let Some(commands) = self.commands.take() {
             // If the queue is full, the thread ends when the last sender is dropped.
-            let _ = orders.try_send(Order::Stop);
+            let _ = commands.try_send(BanCommand::Stop);
         }
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
@@ -153,7 +153,7 @@ impl Drop for Bans {
 /// The state of the thread.
 struct Keeper {
     set: BanSet,
-    inbox: Receiver<Order>,
+    inbox: Receiver<BanCommand>,
     status: Arc<Mutex<BanStatus>>,
 }
 
@@ -163,8 +163,8 @@ impl Keeper {
         loop {
             let wait = next_poll.saturating_duration_since(Instant::now());
             match self.inbox.recv_timeout(wait) {
-                Ok(order) => {
-                    if !self.round(order) {
+                Ok(command) => {
+                    if !self.round(command) {
                         return;
                     }
                 }
@@ -180,30 +180,30 @@ impl Keeper {
         }
     }
 
-    /// Executes an order and the ones waiting behind it. Consecutive bans go to the kernel
+    /// Executes a command and the ones waiting behind it. Consecutive bans go to the kernel
     /// together. Returns false if the thread must end.
-    fn round(&mut self, first: Order) -> bool {
+    fn round(&mut self, first: BanCommand) -> bool {
         let mut gathered = Vec::new();
-        let mut order = Some(first);
-        while let Some(now) = order.take() {
+        let mut command = Some(first);
+        while let Some(now) = command.take() {
             match now {
-                Order::Ban(bans) => {
+                BanCommand::Ban(bans) => {
                     gathered.extend(bans);
                     if gathered.len() < ROUND_MAX {
                         match self.inbox.try_recv() {
-                            Ok(next) => order = Some(next),
+                            Ok(next) => command = Some(next),
                             Err(TryRecvError::Empty | TryRecvError::Disconnected) => {}
                         }
                     }
                     continue;
                 }
-                Order::Lift(targets) => {
+                BanCommand::Lift(targets) => {
                     self.ban(std::mem::take(&mut gathered));
                     if let Err(error) = self.set.lift(&targets) {
                         tracing::warn!(%error, "bans not lifted in the kernel");
                     }
                 }
-                Order::Replace(bans) => {
+                BanCommand::Replace(bans) => {
                     // The replacement also covers the bans collected so far.
                     gathered.clear();
                     if let Err(error) = self.set.flush() {
@@ -211,12 +211,12 @@ impl Keeper {
                     }
                     self.ban(bans);
                 }
-                Order::List(answer) => {
+                BanCommand::List(answer) => {
                     self.ban(std::mem::take(&mut gathered));
                     // The caller may have given up waiting.
                     let _ = answer.try_send(self.set.list());
                 }
-                Order::Stop => return false,
+                BanCommand::Stop => return false,
             }
         }
         self.ban(gathered);

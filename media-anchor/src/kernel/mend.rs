@@ -199,10 +199,10 @@ impl Relay {
         for id in ids {
             self.evict(id, Reason::Down);
         }
-        let way = self.backend.name();
+        let backend = self.backend.name();
         self.report.update(|status| {
-            status.way = "off";
-            status.reason = format!("{way} was lost; it is tried again");
+            status.backend = "off";
+            status.reason = format!("{backend} was lost; it is tried again");
         });
     }
 
@@ -214,11 +214,11 @@ impl Relay {
         }
         self.down_since = None;
         self.sync_devices();
-        let way = self.backend.name();
-        tracing::info!(way, "kernel relay is back");
+        let backend = self.backend.name();
+        tracing::info!(way = backend, "kernel relay is back");
         self.report.update(|status| {
-            status.way = way;
-            status.reason = format!("{way} came back");
+            status.backend = backend;
+            status.reason = format!("{backend} came back");
         });
     }
 

@@ -33,7 +33,7 @@ pub enum KernelMode {
 /// The configuration of the kernel relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KernelConfig {
-    pub way: KernelMode,
+    pub backend: KernelMode,
     /// Name of the nftables table in the netdev family. An existing table of this name is replaced.
     pub table: String,
     /// Maximum number of flows (a flow is one direction of one component), for each address family.
@@ -51,7 +51,7 @@ pub struct KernelConfig {
 impl Default for KernelConfig {
     fn default() -> Self {
         KernelConfig {
-            way: KernelMode::Auto,
+            backend: KernelMode::Auto,
             table: "sbc_media".to_owned(),
             flows_max: 262_144,
             devices: Vec::new(),
@@ -79,14 +79,14 @@ pub fn open(config: &KernelConfig) -> Opened {
             Err(format!("{} needs routes, IPsec policies and rules: {error}", backend.name()))
         }
     });
-    let (way, reason, ready) = match opened {
+    let (backend_name, reason, ready) = match opened {
         Some(Ok((backend, host))) => (backend.name(), reason, Some((backend, host))),
         Some(Err(reason)) => ("off", reason, None),
         None => ("off", reason, None),
     };
-    tracing::info!(way, reason, "kernel relay");
+    tracing::info!(way = backend_name, reason, "kernel relay");
     report.update(|status| {
-        status.way = way;
+        status.backend = backend_name;
         status.reason = reason;
     });
     let offload = ready.map(|(backend, (stack, firewall))| {
@@ -111,7 +111,7 @@ fn follow_host(config: &KernelConfig) -> std::io::Result<(Stack, FlowCheck)> {
 
 /// The first kernel relay that works, with the reason for the choice.
 fn choose(config: &KernelConfig) -> (Option<Box<dyn Backend>>, String) {
-    match config.way {
+    match config.backend {
         KernelMode::Off => (None, "switched off in the configuration".to_owned()),
         KernelMode::Nftables => match nftables(config) {
             Ok(backend) => (Some(backend), "asked for in the configuration".to_owned()),

@@ -10,7 +10,7 @@ use super::plan::Reason;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KernelStatus {
     /// `ebpf`, `nftables`, or `off`.
-    pub way: &'static str,
+    pub backend: &'static str,
     /// The reason for this choice, as a sentence for operators.
     pub reason: String,
     /// The reason for which the host's rules have lately kept a flow in userspace.

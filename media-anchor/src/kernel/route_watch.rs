@@ -1,4 +1,4 @@
-//! Tells a relay thread whether the way of any packet may have changed: a route, a rule, a device,
+//! Tells a relay thread whether the path of any packet may have changed: a route, a rule, a device,
 //! an IPsec policy, or the link address of a neighbour.
 
 use std::io;

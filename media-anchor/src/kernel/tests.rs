@@ -373,10 +373,10 @@ fn a_lost_permission_sends_everything_back_and_comes_up_again() {
     outcomes.sort_by_key(FlowOutcome::id);
     assert_eq!(outcomes[3], FlowOutcome::Evicted(flow(3).id, UserspaceReason::Off, counted(9)));
     assert_eq!(outcomes.len(), 4);
-    assert_eq!(report.status().way, "off");
+    assert_eq!(report.status().backend, "off");
     fake.world().permission_lost = false;
     assert_eq!(poll(&mut relay), []);
-    assert_eq!(report.status().way, "fake");
+    assert_eq!(report.status().backend, "fake");
     assert_eq!(install(&mut relay, 0..4), installed(0..4));
 }
 

@@ -7,27 +7,27 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::{Condvar, Mutex};
 
-use super::order::{FileId, Order, Step};
+use super::command::{FileId, RecordCommand, Step};
 
 /// The most memory for waiting packets: 3 s of 1,000 calls with G.711.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
-/// A writer that does not take its orders for this long is considered hung.
+/// A writer that does not take its commands for this long is considered hung.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// The orders that wait for a writer.
+/// The commands that wait for a writer.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    pub(super) orders: Vec<Order>,
+    pub(super) commands: Vec<RecordCommand>,
     /// For each file, the time in which its packets found the inbox full.
     pub(super) missed: HashMap<FileId, Range<Instant>>,
-    /// No further order will come.
+    /// No further command will come.
     pub(super) closed: bool,
     bytes: usize,
     /// The writer has no files, and waits for a new one.
     is_idle: bool,
     has_new_file: bool,
-    /// The time of the oldest order that the writer should have taken.
+    /// The time of the oldest command that the writer should have taken.
     since: Option<Instant>,
 }
 
@@ -38,20 +38,21 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Queues an order. Only packets are ever dropped; signalling bounds the number of the others.
+    /// Queues a command. Only packets are ever dropped; signalling bounds the number of the others.
     /// Returns false if the writer hangs.
-    pub(super) fn put(&self, order: Order) -> bool {
+    pub(super) fn put(&self, command: RecordCommand) -> bool {
         let mut waiting = self.waiting.lock();
-        let hangs = waiting.since.is_some_and(|since| order.at > since + STALLED_AFTER);
-        match &order.step {
+        let hangs = waiting.since.is_some_and(|since| command.at > since + STALLED_AFTER);
+        match &command.step {
             Step::Tapped { packet, .. }
             | Step::Copied { packet, .. }
             | Step::Played { payload: packet, .. } => {
                 if waiting.bytes >= BYTES_MAX {
-                    waiting.missed.entry(order.file).or_insert(order.at..order.at).end = order.at;
+                    waiting.missed.entry(command.file).or_insert(command.at..command.at).end =
+                        command.at;
                     return !hangs;
                 }
-                waiting.bytes += packet.len() + size_of::<Order>();
+                waiting.bytes += packet.len() + size_of::<RecordCommand>();
             }
             Step::Open { .. } => {
                 waiting.has_new_file = true;
@@ -60,9 +61,9 @@ impl Inbox {
             Step::Formats { .. } | Step::Pause(_) | Step::Finish => {}
         }
         if waiting.has_new_file || !waiting.is_idle {
-            waiting.since.get_or_insert(order.at);
+            waiting.since.get_or_insert(command.at);
         }
-        waiting.orders.push(order);
+        waiting.commands.push(command);
         !hangs
     }
 
@@ -87,9 +88,9 @@ impl Inbox {
 
     pub(super) fn take(&self) -> Backlog {
         let mut waiting = self.waiting.lock();
-        // Reserve room for as many orders again: growing the vector would copy it under the lock.
-        let orders = Vec::with_capacity(waiting.orders.len().min(8_192));
+        // Reserve room for as many commands again: growing the vector would copy it under the lock.
+        let commands = Vec::with_capacity(waiting.commands.len().min(8_192));
         let closed = waiting.closed;
-        std::mem::replace(&mut waiting, Backlog { orders, closed, ..Backlog::default() })
+        std::mem::replace(&mut waiting, Backlog { commands, closed, ..Backlog::default() })
     }
 }

@@ -1,18 +1,18 @@
 //! Writes recordings. Neither a relay thread nor the kernel ever waits for a disk.
 //!
 //! ```text
-//! relay threads ── orders, packets ──▶ inbox ─▶ writer ─▶ finisher ─▶ Event::Recorded
+//! relay threads ── commands, packets ──▶ inbox ─▶ writer ─▶ finisher ─▶ Event::Recorded
 //! kernel ───────── ring buffer ────────▶┘       (several)  (name, digest)
 //! ```
 //!
-//! - `order.rs`, `inbox.rs`: what a writer is asked to do, and its bounded queue
+//! - `command.rs`, `inbox.rs`: what a writer is asked to do, and its bounded queue
 //! - `writer.rs`, `file.rs`: the open files of one thread
 //! - `finisher.rs`: complete files, files that a crash left, and the probe of the directory
 
+mod command;
 mod file;
 mod finisher;
 mod inbox;
-mod order;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -27,10 +27,10 @@ use crate::events::Event;
 use crate::ids::SessionId;
 use crate::offload::Copies;
 use crate::services::Services;
+pub(crate) use command::{FileId, RecordCommand, Step};
 use finisher::Finisher;
 pub(crate) use finisher::recover;
 use inbox::Inbox;
-pub(crate) use order::{FileId, Order, Step};
 use writer::Writer;
 
 /// The interval at which a writer with open files reads its inbox and the kernel's ring.
@@ -77,10 +77,10 @@ impl Recorders {
         threads
     }
 
-    /// Passes an order to the writer of its file. Never waits.
-    pub(crate) fn order(&self, order: Order) {
-        let inbox = &self.inboxes[order.file.number() % self.inboxes.len()];
-        if !inbox.put(order) {
+    /// Passes a command to the writer of its file. Never waits.
+    pub(crate) fn command(&self, command: RecordCommand) {
+        let inbox = &self.inboxes[command.file.number() % self.inboxes.len()];
+        if !inbox.put(command) {
             self.services.fail(RecordingFault::TooSlow);
         }
     }
@@ -114,7 +114,7 @@ impl Recorders {
             let (file, side) = FileId::of_tap(copied.tap);
             let (packet, follows_gap) = (copied.packet.to_vec(), copied.follows_gap);
             let step = Step::Copied { side, packet, follows_gap };
-            self.order(Order { file, at: copied.at, step });
+            self.command(RecordCommand { file, at: copied.at, step });
         });
     }
 }

@@ -55,7 +55,7 @@ impl Bench {
 
     fn open(&mut self, name: &str) {
         let (session, codec) = (SessionId(1), AudioCodec::Pcma);
-        self.order(Step::Open { session, shard: 0, name: name.into(), codec });
+        self.command(Step::Open { session, shard: 0, name: name.into(), codec });
         self.round();
     }
 
@@ -63,8 +63,8 @@ impl Bench {
         self.began + ROUND * u32::from(self.packets)
     }
 
-    fn order(&self, step: Step) {
-        self.inbox.put(Order { file: self.file, at: self.now(), step });
+    fn command(&self, step: Step) {
+        self.inbox.put(RecordCommand { file: self.file, at: self.now(), step });
     }
 
     fn round(&mut self) {
@@ -81,16 +81,16 @@ impl Bench {
     /// Side A sends bytes of 1 in a payload type, and side B bytes of 2 through the kernel.
     fn talk(&mut self, seconds: u16, payload_type: u8) {
         for _ in 0..seconds * 50 {
-            self.order(Step::Tapped { side: Side::A, packet: self.packet(payload_type, 1) });
+            self.command(Step::Tapped { side: Side::A, packet: self.packet(payload_type, 1) });
             let packet = self.packet(8, 2);
-            self.order(Step::Copied { side: Side::B, packet, follows_gap: false });
+            self.command(Step::Copied { side: Side::B, packet, follows_gap: false });
             self.packets += 1;
             self.round();
         }
     }
 
     fn finish(&mut self) -> RecordedFile {
-        self.order(Step::Finish);
+        self.command(Step::Finish);
         self.round();
         self.round();
         assert!(self.writer.is_idle());
@@ -114,7 +114,7 @@ fn a_pause_leaves_silence_at_its_place() {
     let directory = tempfile::tempdir().unwrap();
     let mut bench = Bench::new(directory.path(), "day/a.wav");
     for paused in [false, true, false] {
-        bench.order(Step::Pause(paused));
+        bench.command(Step::Pause(paused));
         bench.talk(1, 8);
     }
     let file = bench.finish();
@@ -128,7 +128,7 @@ fn at_any_moment_a_crash_would_lose_less_than_200_ms() {
     let directory = tempfile::tempdir().unwrap();
     let mut bench = Bench::new(directory.path(), "a.wav");
     while bench.packets < 150 {
-        bench.order(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
+        bench.command(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
         bench.packets += 1;
         bench.round();
         let file = std::fs::read(directory.path().join("a.wav.part")).unwrap();
@@ -208,9 +208,9 @@ fn a_full_inbox_and_a_full_ring_leave_named_gaps() {
     bench.talk(1, 8);
     // The writer hangs for two seconds, while other calls fill its inbox.
     let step = Step::Tapped { side: Side::A, packet: vec![0; inbox::BYTES_MAX] };
-    bench.inbox.put(Order { file: FileId::new(1), at: bench.now(), step });
+    bench.inbox.put(RecordCommand { file: FileId::new(1), at: bench.now(), step });
     for _ in 0..100 {
-        bench.order(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
+        bench.command(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
         bench.packets += 1;
     }
     bench.round();
@@ -218,7 +218,7 @@ fn a_full_inbox_and_a_full_ring_leave_named_gaps() {
     assert!(!bench.services.can_record());
     bench.talk(1, 8);
     bench.packets += 10;
-    bench.order(Step::Copied { side: Side::B, packet: bench.packet(8, 2), follows_gap: true });
+    bench.command(Step::Copied { side: Side::B, packet: bench.packet(8, 2), follows_gap: true });
     let gap = |at_ms, duration_ms| Gap { at_ms, duration_ms, fault: Some(RecordingFault::TooSlow) };
     assert_eq!(bench.finish().gaps, [gap(1_000, 1_980), gap(3_980, 220)]);
 }
@@ -227,10 +227,10 @@ fn a_full_inbox_and_a_full_ring_leave_named_gaps() {
 fn files_wait_for_a_finisher_that_is_behind() {
     let directory = tempfile::tempdir().unwrap();
     let mut bench = Bench::new(directory.path(), "a.wav");
-    bench.order(Step::Finish);
+    bench.command(Step::Finish);
     bench.file = FileId::new(1);
     bench.open("b.wav");
-    bench.order(Step::Finish);
+    bench.command(Step::Finish);
     for name in ["a.wav", "b.wav"] {
         bench.round();
         bench.round();
@@ -246,7 +246,7 @@ fn a_new_file_fails_at_once_when_too_many_wait_for_the_finisher() {
     // Files without a name need no descriptor. One is in the finisher's queue, and the last two
     // have not ended yet.
     for nth in (1..).take(writer::ENDED_MAX + 3) {
-        bench.order(Step::Finish);
+        bench.command(Step::Finish);
         bench.file = FileId::new(nth);
         bench.open(if nth as usize <= writer::ENDED_MAX + 2 { "" } else { "a.wav" });
     }
@@ -261,7 +261,7 @@ fn a_writer_that_hangs_is_noticed_by_those_who_give_it_orders() {
     let began = Instant::now();
     for (seconds, fault) in [(0, None), (5, None), (6, Some(RecordingFault::TooSlow))] {
         let at = began + Duration::from_secs(seconds);
-        recorders.order(Order { file: FileId::new(0), at, step: Step::Pause(true) });
+        recorders.command(RecordCommand { file: FileId::new(0), at, step: Step::Pause(true) });
         assert_eq!(services.totals().recording_fault, fault);
     }
 }

@@ -10,10 +10,10 @@ use hashbrown::HashMap;
 use media_types::{RecordedFile, RecordingFault};
 
 use super::Notify;
+use super::command::{FileId, RecordCommand, Step};
 use super::file::File;
 use super::finisher::probe;
 use super::inbox::Backlog;
-use super::order::{FileId, Order, Step};
 use crate::clock::Clock;
 use crate::events::Event;
 use crate::ids::SessionId;
@@ -59,12 +59,12 @@ impl Writer {
         self.files.is_empty() && self.ended.is_empty()
     }
 
-    /// Executes the waiting orders, which include all audio from before `now`, and writes the files
+    /// Executes the waiting commands, which include all audio from before `now`, and writes the files
     /// that are due.
     pub(super) fn round(&mut self, now: Instant, waiting: Backlog) {
         let ending = std::mem::take(&mut self.ending);
-        for order in waiting.orders {
-            self.order(order);
+        for command in waiting.commands {
+            self.command(command);
         }
         for (id, time) in waiting.missed {
             let fault = self.files.get_mut(&id).and_then(|file| file.missed(time));
@@ -93,7 +93,7 @@ impl Writer {
         }
     }
 
-    fn order(&mut self, Order { file: id, at, step }: Order) {
+    fn command(&mut self, RecordCommand { file: id, at, step }: RecordCommand) {
         let fault = match (step, self.files.get_mut(&id)) {
             (Step::Open { session, shard, name, .. }, _) if self.ended.len() >= ENDED_MAX => {
                 return self.refuse(session, shard, name);

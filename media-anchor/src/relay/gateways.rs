@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use media_fax::{Client, GatewayId, Settings};
 use media_sockets::{Interest, Poller};
 
-use crate::engine::{Engine, FaxOrder, FaxStep};
+use crate::engine::{Engine, FaxCommand, FaxStep};
 use crate::ids::SessionId;
 use crate::services::Services;
 
@@ -33,7 +33,11 @@ impl Gateways {
         Gateways { services, ..Gateways::default() }
     }
 
-    pub(super) fn order(&mut self, FaxOrder { session, stream, step }: FaxOrder, poller: &Poller) {
+    pub(super) fn command(
+        &mut self,
+        FaxCommand { session, stream, step }: FaxCommand,
+        poller: &Poller,
+    ) {
         let open = self.client.as_mut().zip(self.ids.get(&(session, stream)).copied());
         match (step, open) {
             (FaxStep::Open(settings), _) => match self.open(settings, poller) {

@@ -595,10 +595,10 @@ impl Relay {
             }
             Output::Dropped(reason) => self.count_drop(reason),
             Output::Job(job) => self.workers.push(job),
-            Output::Fax(order) => self.gateways.order(order, &self.poller),
-            Output::Record(order) => {
+            Output::Fax(command) => self.gateways.command(command, &self.poller),
+            Output::Record(command) => {
                 if let Some(recorders) = &self.recorders {
-                    recorders.order(order);
+                    recorders.command(command);
                 }
             }
         }

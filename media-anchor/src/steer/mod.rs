@@ -155,8 +155,8 @@ impl Steering {
     }
 
     fn set(&self, row: Row, port: u16, owner: u8) {
-        if let Some(place) = self.owners.get(usize::from(row.0) * PORTS + usize::from(port)) {
-            place.store(owner, Ordering::Release);
+        if let Some(slot) = self.owners.get(usize::from(row.0) * PORTS + usize::from(port)) {
+            slot.store(owner, Ordering::Release);
         }
     }
 }

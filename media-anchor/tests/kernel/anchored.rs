@@ -61,23 +61,23 @@ pub(crate) fn remote(rtp: SocketAddr) -> Remote {
 
 impl Bench {
     /// A call between a and b, both signalled.
-    fn new(way: KernelMode, test: &str, ips: [&str; 2], peers: [&str; 2]) -> Option<Bench> {
-        Bench::of(StreamKind::Audio, way, test, ips, peers)
+    fn new(backend: KernelMode, test: &str, ips: [&str; 2], peers: [&str; 2]) -> Option<Bench> {
+        Bench::of(StreamKind::Audio, backend, test, ips, peers)
     }
 
     fn of(
         kind: StreamKind,
-        way: KernelMode,
+        backend: KernelMode,
         test: &str,
         ips: [&str; 2],
         peers: [&str; 2],
     ) -> Option<Bench> {
-        Bench::with(kind, way, test, ips, peers, None)
+        Bench::with(kind, backend, test, ips, peers, None)
     }
 
     pub(crate) fn with(
         kind: StreamKind,
-        way: KernelMode,
+        backend: KernelMode,
         test: &str,
         ips: [&str; 2],
         peers: [&str; 2],
@@ -89,7 +89,7 @@ impl Bench {
         let net = Net::new();
         let (a, b) = (net.a.udp(peers[0]), net.b.udp(peers[1]));
         let started = net.sbc.run(|| {
-            let (offload, _) = opened(way, test)?;
+            let (offload, _) = opened(backend, test)?;
             let mut config = Config::new(vec![interface(0, ips[0]), interface(1, ips[1])]);
             config.recordings = recordings.map(Into::into);
             config.offload.settle = Duration::from_millis(50);
@@ -113,13 +113,13 @@ impl Bench {
         Some(Bench { net, anchor, handle, events, to, a, b, sequence: 0 })
     }
 
-    pub(crate) fn v4(way: KernelMode, test: &str) -> Option<Bench> {
-        Bench::v4_of(StreamKind::Audio, way, test)
+    pub(crate) fn v4(backend: KernelMode, test: &str) -> Option<Bench> {
+        Bench::v4_of(StreamKind::Audio, backend, test)
     }
 
-    fn v4_of(kind: StreamKind, way: KernelMode, test: &str) -> Option<Bench> {
+    fn v4_of(kind: StreamKind, backend: KernelMode, test: &str) -> Option<Bench> {
         let (ips, peers) = (["10.1.0.1", "10.2.0.1"], ["10.1.0.2:5000", "10.2.0.2:6000"]);
-        Bench::of(kind, way, test, ips, peers)
+        Bench::of(kind, backend, test, ips, peers)
     }
 
     fn packet(&mut self) -> (u16, Vec<u8>) {
@@ -182,8 +182,8 @@ fn both(test: impl Fn(KernelMode)) {
 
 #[test]
 fn a_call_moves_into_the_kernel_and_its_counters_come_along() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "a call moves into the kernel") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "a call moves into the kernel") else { return };
         bench.exchange();
         assert_eq!(bench.in_userspace(), [1, 1], "the first packets");
         bench.until_in_kernel();
@@ -206,8 +206,8 @@ fn a_call_moves_into_the_kernel_and_its_counters_come_along() {
 
 #[test]
 fn the_last_word_of_a_closed_call_is_exact() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "the last word of a closed call") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "the last word of a closed call") else { return };
         bench.until_in_kernel();
         for _ in 0..30 {
             bench.exchange();
@@ -232,8 +232,8 @@ fn the_last_word_of_a_closed_call_is_exact() {
 
 #[test]
 fn no_packet_is_lost_or_doubled_on_the_way_into_the_kernel_and_back() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "no packet lost or doubled") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "no packet lost or doubled") else { return };
         bench.exchange();
         bench.b.set_nonblocking(true).expect("takes it");
         let mut seen: BTreeMap<u16, u32> = BTreeMap::new();
@@ -274,8 +274,8 @@ fn collect(socket: &UdpSocket, seen: &mut BTreeMap<u16, u32>, end: Instant) {
 
 #[test]
 fn a_stranger_reaches_nobody_while_the_kernel_relays() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "a stranger reaches nobody") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "a stranger reaches nobody") else { return };
         bench.until_in_kernel();
         let stranger = bench.net.a.udp("10.1.0.2:5555");
         stranger.set_read_timeout(Some(Duration::from_millis(60))).expect("takes it");
@@ -294,8 +294,8 @@ fn a_stranger_reaches_nobody_while_the_kernel_relays() {
 
 #[test]
 fn a_moved_endpoint_is_found_and_goes_back_into_the_kernel() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "a moved endpoint") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "a moved endpoint") else { return };
         bench.until_in_kernel();
         let moved = bench.net.a.udp("10.1.0.2:5002");
         let old = std::mem::replace(&mut bench.a, moved);
@@ -324,10 +324,10 @@ fn a_moved_endpoint_is_found_and_goes_back_into_the_kernel() {
 
 #[test]
 fn ipv6_calls_move_into_the_kernel_too() {
-    both(|way| {
+    both(|backend| {
         let ips = ["fd01::1", "fd02::1"];
         let peers = ["[fd01::2]:5000", "[fd02::2]:6000"];
-        let Some(mut bench) = Bench::new(way, "ipv6 calls", ips, peers) else { return };
+        let Some(mut bench) = Bench::new(backend, "ipv6 calls", ips, peers) else { return };
         bench.until_in_kernel();
         for _ in 0..10 {
             bench.exchange();
@@ -337,8 +337,8 @@ fn ipv6_calls_move_into_the_kernel_too() {
 
 #[test]
 fn t38_and_video_go_into_the_kernel_too() {
-    both(|way| {
-        let Some(mut fax) = Bench::v4_of(StreamKind::Image, way, "T.38") else { return };
+    both(|backend| {
+        let Some(mut fax) = Bench::v4_of(StreamKind::Image, backend, "T.38") else { return };
         // UDPTL has no RTP header: a 16-bit sequence number, then the fax data.
         let packets = |n: u8| [vec![0, n, 1, 0, 0, 0], vec![0, n, 3, 0xe0, 1, 2, 3]];
         let deadline = Instant::now() + scaled(PATIENCE);
@@ -355,7 +355,7 @@ fn t38_and_video_go_into_the_kernel_too() {
         }
         assert_eq!(fax.in_userspace(), before);
         drop(fax);
-        let Some(mut video) = Bench::v4_of(StreamKind::Video, way, "video") else { return };
+        let Some(mut video) = Bench::v4_of(StreamKind::Video, backend, "video") else { return };
         video.until_in_kernel();
         let before = video.in_userspace();
         for _ in 0..20 {
@@ -367,8 +367,8 @@ fn t38_and_video_go_into_the_kernel_too() {
 
 #[test]
 fn hold_takes_its_direction_out_and_resume_puts_it_back() {
-    both(|way| {
-        let Some(mut bench) = Bench::v4(way, "hold and resume") else { return };
+    both(|backend| {
+        let Some(mut bench) = Bench::v4(backend, "hold and resume") else { return };
         bench.until_in_kernel();
         let b = remote(bench.b.local_addr().expect("bound"));
         let held = Remote { receives: false, ..b };

@@ -12,8 +12,8 @@ use crate::netns::{Net, Ns};
 
 /// Opens a kernel relay for a test. `None`, with a message, if it does not work on this machine; in
 /// CI that is a failure.
-pub(crate) fn opened(way: KernelMode, test: &str) -> Option<(Box<dyn Offload>, Arc<Report>)> {
-    opened_with(KernelConfig { way, ..KernelConfig::default() }, test)
+pub(crate) fn opened(backend: KernelMode, test: &str) -> Option<(Box<dyn Offload>, Arc<Report>)> {
+    opened_with(KernelConfig { backend, ..KernelConfig::default() }, test)
 }
 
 pub(crate) fn opened_with(

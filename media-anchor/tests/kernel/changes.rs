@@ -17,10 +17,10 @@ fn each_way(test: &str, body: fn(&Net, &mut dyn Offload)) {
     if !available(test) {
         return;
     }
-    for way in WAYS {
+    for backend in WAYS {
         let net = Net::new();
         net.sbc.run(|| {
-            if let Some((mut offload, _)) = opened(way, test) {
+            if let Some((mut offload, _)) = opened(backend, test) {
                 body(&net, offload.as_mut());
             }
         });
@@ -241,7 +241,7 @@ fn elements_that_are_missing_are_put_back() {
     let net = Net::new();
     net.sbc.run(|| {
         let config = KernelConfig {
-            way: KernelMode::Nftables,
+            backend: KernelMode::Nftables,
             audit_every: Duration::ZERO,
             ..KernelConfig::default()
         };
@@ -326,12 +326,12 @@ fn a_standby_relays_from_the_moment_the_address_comes() {
     if !available("a_standby_relays") {
         return;
     }
-    for way in WAYS {
+    for backend in WAYS {
         let net = Net::new();
         let floating = "10.1.0.100";
         net.sbc.run(|| {
             let config =
-                KernelConfig { way, devices: vec!["sa".to_owned()], ..KernelConfig::default() };
+                KernelConfig { backend, devices: vec!["sa".to_owned()], ..KernelConfig::default() };
             let Some((mut offload, _)) = opened_with(config, "standby") else { return };
             let offload = offload.as_mut();
             let (a, b) = (net.a.udp("10.1.0.2:5011"), net.b.udp("10.2.0.2:6011"));
@@ -371,10 +371,10 @@ fn a_hundred_thousand_calls_stand_by() {
     if !available("a_hundred_thousand_calls") {
         return;
     }
-    for way in WAYS {
+    for backend in WAYS {
         let net = Net::new();
         net.sbc.run(|| {
-            let Some((mut offload, report)) = opened(way, "100,000 calls") else { return };
+            let Some((mut offload, report)) = opened(backend, "100,000 calls") else { return };
             let offload = offload.as_mut();
             let ours_a: IpAddr = [10, 1, 0, 100].into();
             let ours_b: IpAddr = [10, 2, 0, 100].into();
@@ -423,7 +423,7 @@ fn without_any_capability_the_reason_is_reported() {
         let opened = media_anchor::kernel::open(&KernelConfig::default());
         assert!(opened.offload.is_none());
         let status = opened.report.status();
-        assert_eq!(status.way, "off");
+        assert_eq!(status.backend, "off");
         assert_eq!(
             status.reason,
             "ebpf: not permitted (it needs CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN); \
@@ -431,7 +431,7 @@ fn without_any_capability_the_reason_is_reported() {
              (CAP_NET_ADMIN is missing or was taken away)"
         );
         let off = media_anchor::kernel::open(&KernelConfig {
-            way: KernelMode::Off,
+            backend: KernelMode::Off,
             ..KernelConfig::default()
         });
         assert_eq!(off.report.status().reason, "switched off in the configuration");
@@ -454,12 +454,12 @@ fn a_media_address_on_the_loopback_device_is_relayed_by_the_kernel() {
     if !available("a_media_address_on_the_loopback_device") {
         return;
     }
-    for way in [KernelMode::Ebpf, KernelMode::Nftables] {
+    for backend in [KernelMode::Ebpf, KernelMode::Nftables] {
         let net = Net::new();
         net.sbc.ip("addr add 10.9.9.9/32 dev lo");
         let call = Call::between(&net, 1, "10.1.0.2", "10.9.9.9", "10.9.9.9", "10.2.0.2");
         net.sbc.run(|| {
-            let Some((mut offload, _)) = opened(way, "anycast") else { return };
+            let Some((mut offload, _)) = opened(backend, "anycast") else { return };
             call.install(offload.as_mut());
             assert_eq!(call.a_to_b(b"there").0, b"there");
             assert_eq!(call.b_to_a(b"back").0, b"back");

@@ -38,10 +38,10 @@ fn each_way(test: &str, body: fn(Anchored<'_>)) {
     if !available(test) {
         return;
     }
-    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
+    for backend in [KernelMode::Nftables, KernelMode::Ebpf] {
         let net = Net::new();
         net.sbc.run(|| {
-            if let Some((offload, _)) = opened(way, test) {
+            if let Some((offload, _)) = opened(backend, test) {
                 let config = config();
                 let anchor = MediaAnchor::start(config, Some(offload)).expect("the anchor starts");
                 body(Anchored::new(&net, anchor));

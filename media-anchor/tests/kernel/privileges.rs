@@ -33,9 +33,9 @@ fn child() {
     if std::env::var_os(CHILD).is_none() {
         return;
     }
-    let opened = open(&KernelConfig { way: KernelMode::Auto, ..KernelConfig::default() });
+    let opened = open(&KernelConfig { backend: KernelMode::Auto, ..KernelConfig::default() });
     let status = opened.report.status();
-    println!("WAY {} {}", status.way, status.reason);
+    println!("WAY {} {}", status.backend, status.reason);
     let mut offload = opened.offload.expect("a kernel way");
     let outcomes = apply(offload.as_mut(), &flows().map(FlowChange::Install));
     assert_eq!(outcomes, flows().map(|f| FlowOutcome::Installed(f.id)));
@@ -48,7 +48,7 @@ fn child() {
 fn ask() {
     if std::env::var_os(CHILD).is_some() {
         let status = open(&KernelConfig::default()).report.status();
-        println!("WAY {} {}", status.way, status.reason);
+        println!("WAY {} {}", status.backend, status.reason);
     }
 }
 
@@ -60,7 +60,7 @@ fn ask_for_bypass() {
         let config = Config::new(vec![interface(0, "10.1.0.1")]);
         let anchor = MediaAnchor::start(config, opened.offload).expect("starts");
         let (kernel, path) = (opened.report.status(), anchor.userspace_path());
-        println!("WAY {} {} {}; {}", kernel.way, path.way, path.reason, kernel.reason);
+        println!("WAY {} {} {}; {}", kernel.backend, path.backend, path.reason, kernel.reason);
     }
 }
 

@@ -28,9 +28,9 @@ fn packet(sequence: u16, timestamp: u32, byte: u8, len: usize) -> Vec<u8> {
 }
 
 impl Bench {
-    fn recording(way: KernelMode, test: &str, directory: &Path) -> Option<Bench> {
+    fn recording(backend: KernelMode, test: &str, directory: &Path) -> Option<Bench> {
         let (ips, peers) = (["10.1.0.1", "10.2.0.1"], ["10.1.0.2:5000", "10.2.0.2:6000"]);
-        let mut bench = Bench::with(StreamKind::Audio, way, test, ips, peers, Some(directory))?;
+        let mut bench = Bench::with(StreamKind::Audio, backend, test, ips, peers, Some(directory))?;
         let file = Some(RecordingFile { name: "a.wav".into(), paused: false });
         let processing =
             Processing { tap: Tap { file, ..Tap::default() }, ..Processing::default() };
@@ -148,11 +148,13 @@ fn a_call_in_the_kernel_has_a_mos_without_rtcp() {
 #[test]
 fn a_call_is_recorded_in_ebpf_and_leaves_nftables_for_it() {
     use offload::Path::{Kernel, Userspace};
-    for (way, path) in
+    for (backend, path) in
         [(KernelMode::Ebpf, Kernel), (KernelMode::Nftables, Userspace(UserspaceReason::Tap))]
     {
         let directory = tempfile::tempdir().expect("a directory");
-        let Some(mut bench) = Bench::recording(way, "recorded", directory.path()) else { return };
+        let Some(mut bench) = Bench::recording(backend, "recorded", directory.path()) else {
+            return;
+        };
         let began = Instant::now();
         while bench.paths() != [path; 2] {
             assert!(began.elapsed() < scaled(PATIENCE), "stays: {:?}", bench.paths());
@@ -169,7 +171,7 @@ fn a_call_is_recorded_in_ebpf_and_leaves_nftables_for_it() {
         let wav = std::fs::read(directory.path().join("a.wav")).expect("has its name");
         for (channel, expected) in expected.into_iter().enumerate() {
             let samples = wav.iter().skip(channel).step_by(2).filter(|s| **s == expected).count();
-            assert!((10 * 160..26 * 160).contains(&samples), "{way:?}: {samples} samples");
+            assert!((10 * 160..26 * 160).contains(&samples), "{backend:?}: {samples} samples");
         }
     }
 }

@@ -116,8 +116,8 @@ impl Bench {
 #[test]
 fn a_digit_continues_the_numbers_of_the_kernel_and_ebpf_those_of_the_digit() {
     let renumbering = Path::Userspace(UserspaceReason::Renumber);
-    for (way, path) in [(KernelMode::Ebpf, Path::Kernel), (KernelMode::Nftables, renumbering)] {
-        let Some(mut bench) = Bench::v4(way, "a digit between two flows") else { continue };
+    for (backend, path) in [(KernelMode::Ebpf, Path::Kernel), (KernelMode::Nftables, renumbering)] {
+        let Some(mut bench) = Bench::v4(backend, "a digit between two flows") else { continue };
         // The digit waits until the kernel has returned the flow, which takes long on a busy machine.
         bench.b.set_read_timeout(Some(PATIENCE)).expect("takes it");
         let formats =
@@ -138,7 +138,7 @@ fn a_digit_continues_the_numbers_of_the_kernel_and_ebpf_those_of_the_digit() {
         let events = [(); 5].map(|()| numbers(&receive(&bench.b).0));
         assert!(events.iter().all(|(ssrc, _, _)| *ssrc == 7), "{events:?}");
         // The estimate for nftables needs packets at their own pace.
-        if way == KernelMode::Ebpf {
+        if backend == KernelMode::Ebpf {
             assert_eq!(events[0].1, heard.1.wrapping_add(1));
         }
         bench.until_path(|path| path == renumbering, |bench| drop(bench.say(Side::B)));

@@ -38,13 +38,13 @@ for_each_way!(
     counters_are_exact_over_the_transition,
 );
 
-fn run(way: KernelMode, name: &str, body: fn(&Net, &mut dyn Offload)) {
+fn run(backend: KernelMode, name: &str, body: fn(&Net, &mut dyn Offload)) {
     if !available(name) {
         return;
     }
     let net = Net::new();
     net.sbc.run(|| {
-        if let Some((mut offload, _)) = opened(way, name) {
+        if let Some((mut offload, _)) = opened(backend, name) {
             body(&net, offload.as_mut());
         }
     });
@@ -130,7 +130,8 @@ fn nftables_rewrites_what_comes_by_a_wire() {
     }
     net.sbc.run(|| {
         let wires = vec!["sa".to_owned(), "sb".to_owned()];
-        let config = KernelConfig { way: KernelMode::Nftables, wires, ..KernelConfig::default() };
+        let config =
+            KernelConfig { backend: KernelMode::Nftables, wires, ..KernelConfig::default() };
         let Some((mut offload, _)) = opened_with(config, name) else { return };
         both_directions_are_rewritten(&net, offload.as_mut());
         each_mark(&net, offload.as_mut());

@@ -65,11 +65,11 @@ fn fail_over(net: &Net, switch: &Ns) {
     until_connected(net);
 }
 
-fn relays_in_the_kernel(way: KernelMode, trunk: &str) {
+fn relays_in_the_kernel(backend: KernelMode, trunk: &str) {
     let (net, switch) = (Net::new(), Ns::new().expect("a namespace"));
     rewire(&net, &switch, trunk);
     net.sbc.run(|| {
-        let (mut offload, _) = opened(way, "stacked devices").expect("works in the guest");
+        let (mut offload, _) = opened(backend, "stacked devices").expect("works in the guest");
         let call = Call::v4(&net, 1);
         call.install(offload.as_mut());
         for has_failed_over in [false, true] {
@@ -78,10 +78,13 @@ fn relays_in_the_kernel(way: KernelMode, trunk: &str) {
             }
             let mut outcomes = Vec::new();
             offload.poll(&mut outcomes);
-            assert_eq!(outcomes, [], "{way:?} on {trunk}");
+            assert_eq!(outcomes, [], "{backend:?} on {trunk}");
             assert_eq!(call.a_to_b(b"there").0, b"there");
             assert_eq!(call.b_to_a(b"back").0, b"back");
-            assert!(!waits(&call.sa) && !waits(&call.sb), "{way:?} on {trunk}: userspace saw none");
+            assert!(
+                !waits(&call.sa) && !waits(&call.sb),
+                "{backend:?} on {trunk}: userspace saw none"
+            );
         }
     });
 }

@@ -61,10 +61,10 @@ fn recorded() -> StandbyStream {
     StandbyStream { kind: StreamKind::Audio, a: side(0), b: side(1) }
 }
 
-fn start(way: KernelMode, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
+fn start(backend: KernelMode, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
     let devices = vec!["sa".to_owned(), "sb".to_owned()];
     let (offload, report) =
-        opened_with(KernelConfig { way, devices, ..KernelConfig::default() }, test)?;
+        opened_with(KernelConfig { backend, devices, ..KernelConfig::default() }, test)?;
     let interface = |id: u16, ip: [u8; 4]| {
         let addr = MediaAddr { local: IpAddr::from(ip), advertise: IpAddr::from(ip) };
         MediaInterface {
@@ -86,17 +86,17 @@ fn start(way: KernelMode, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
 
 #[test]
 fn media_of_a_call_taken_over_never_leaves_the_kernel() {
-    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
+    for backend in [KernelMode::Nftables, KernelMode::Ebpf] {
         if !available("media_of_a_call_taken_over") {
             return;
         }
         let net = Net::new();
-        net.sbc.run(|| taken_over(&net, way));
+        net.sbc.run(|| taken_over(&net, backend));
     }
 }
 
-fn taken_over(net: &Net, way: KernelMode) {
-    let Some((mut anchor, report)) = start(way, "a call taken over") else { return };
+fn taken_over(net: &Net, backend: KernelMode) {
+    let Some((mut anchor, report)) = start(backend, "a call taken over") else { return };
     let standby = anchor.take_standby().expect("there is a kernel way");
     let (a, b) = (net.a.udp(HEARD[0]), net.b.udp(HEARD[1]));
     let (to_a, to_b) = (at("10.1.0.100:30010"), at("10.2.0.100:30020"));
@@ -162,13 +162,13 @@ fn taken_over(net: &Net, way: KernelMode) {
 
 #[test]
 fn the_end_of_another_nodes_call_removes_what_stood_by() {
-    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
+    for backend in [KernelMode::Nftables, KernelMode::Ebpf] {
         if !available("the_end_of_another_nodes_call") {
             return;
         }
         let net = Net::new();
         net.sbc.run(|| {
-            let Some((mut anchor, report)) = start(way, "the end of a call") else { return };
+            let Some((mut anchor, report)) = start(backend, "the end of a call") else { return };
             let standby = anchor.take_standby().expect("there is a kernel way");
             standby.put(CALL, &[Some(recorded())]).expect("taken");
             soon("the flows stand by", || report.status().standby == 2);

@@ -129,7 +129,7 @@ impl Slots {
     }
 }
 
-/// The place of one connection. It is free again when its last clone is dropped.
+/// The slot of one connection. It is free again when its last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Slot {
     phase: Arc<watch::Sender<Phase>>,

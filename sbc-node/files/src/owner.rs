@@ -92,30 +92,30 @@ pub fn hand_over(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes root write as the user that has a place, or the directory in which that place will be. Root
+/// Makes root write as the user that has a location, or the directory in which that location will be. Root
 /// still reads everything. This holds for the calling thread, and for those that it starts from now on.
 ///
 /// # Errors
-/// Root must not follow a link to the place.
-pub fn write_as_owner(place: &Path) -> io::Result<()> {
-    let Some(user) = user_of(place)? else { return Ok(()) };
+/// Root must not follow a link to the location.
+pub fn write_as_owner(location: &Path) -> io::Result<()> {
+    let Some(user) = user_of(location)? else { return Ok(()) };
     create_files_as(user);
     privilege::raise_reading()
 }
 
-/// Like [`write_as_owner`] for the first of these places that has a user, but root keeps all its rights,
-/// because a node also writes elsewhere. A place that is a file includes those that extend its name.
+/// Like [`write_as_owner`] for the first of these locations that has a user, but root keeps all its rights,
+/// because a node also writes elsewhere. A location that is a file includes those that extend its name.
 ///
 /// # Errors
-/// The user has a link in a place, by which it could get a file in a directory of root.
-pub fn create_files_for(places: &[impl AsRef<Path>]) -> io::Result<()> {
+/// The user has a link in a location, by which it could get a file in a directory of root.
+pub fn create_files_for(locations: &[impl AsRef<Path>]) -> io::Result<()> {
     let mut first = None;
-    for place in places.iter().map(AsRef::as_ref) {
-        let Some(user) = user_of(place)? else { continue };
+    for location in locations.iter().map(AsRef::as_ref) {
+        let Some(user) = user_of(location)? else { continue };
         first = first.or(Some(user));
-        match place.file_name() {
-            Some(name) if !place.is_dir() => links::refuse_all(directory(place), name)?,
-            Some(_) | None => links::refuse_all(place, OsStr::new(""))?,
+        match location.file_name() {
+            Some(name) if !location.is_dir() => links::refuse_all(directory(location), name)?,
+            Some(_) | None => links::refuse_all(location, OsStr::new(""))?,
         }
     }
     let Some(user) = first else { return Ok(()) };
@@ -123,11 +123,11 @@ pub fn create_files_for(places: &[impl AsRef<Path>]) -> io::Result<()> {
     privilege::raise()
 }
 
-fn user_of(place: &Path) -> io::Result<Option<(Uid, Gid)>> {
+fn user_of(location: &Path) -> io::Result<Option<(Uid, Gid)>> {
     if !geteuid().is_root() {
         return Ok(None);
     }
-    Ok(match Owner::of_directory(&Resolved::of(place)?.directory.metadata()?) {
+    Ok(match Owner::of_directory(&Resolved::of(location)?.directory.metadata()?) {
         Some(Owner::User { uid, gid }) => Some((uid.into(), gid.into())),
         Some(Owner::Group { .. }) | None => None,
     })
@@ -279,8 +279,8 @@ mod tests {
 
         assert!(hand_over(&at("state/moved")).is_err());
         let as_root = || {
-            for place in ["state/moved", "state/cdr", "state/data"] {
-                assert!(create_files_for(&[at(place)]).is_err(), "{place}");
+            for location in ["state/moved", "state/cdr", "state/data"] {
+                assert!(create_files_for(&[at(location)]).is_err(), "{location}");
             }
             write_as_owner(&at("state/data")).unwrap();
             fs::write(at("state/data/identity"), "").unwrap();

@@ -19,8 +19,8 @@ use tokio::net::UnixStream;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use crate::commands::{Charge, GuardianCommand, Report};
 use crate::mandate;
-use crate::orders::{Charge, Order, Report};
 
 /// The shortest time between two starts of a guardian.
 const START_EVERY: Duration = Duration::from_secs(1);
@@ -227,7 +227,7 @@ impl Keeper {
         loop {
             tokio::select! {
                 biased;
-                () = self.guardian.ended.notified() => return send(&mut socket, &Order::Ended).await,
+                () = self.guardian.ended.notified() => return send(&mut socket, &GuardianCommand::Ended).await,
                 () = sleep_until(review_at) => review_at = Instant::now() + REVIEW_EVERY,
                 ready = socket.read_u8() => {
                     ready?;
@@ -245,7 +245,7 @@ impl Keeper {
             }
             let report = self.report();
             if report != sent {
-                send(&mut socket, &Order::Report(report.clone())).await?;
+                send(&mut socket, &GuardianCommand::Report(report.clone())).await?;
                 sent = report;
             }
         }

@@ -4,17 +4,17 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `keeper.rs` | in the node: starts the guardian, replaces it, and keeps its orders up to date |
-//! | `orders.rs` | the messages from the node to its guardian |
+//! | `keeper.rs` | in the node: starts the guardian, replaces it, and keeps its commands up to date |
+//! | `commands.rs` | the messages from the node to its guardian |
 //! | `watch.rs` | the guardian's process |
 //! | `vitals.rs` | the proof that the node is dead |
 //! | `mandate.rs` | keeps a guardian away from the addresses of the node's next run |
 //! | `init.rs` | the first process of a container, whose end would kill the guardian too |
 
+mod commands;
 pub mod init;
 mod keeper;
 mod mandate;
-mod orders;
 mod vitals;
 mod watch;
 

@@ -12,13 +12,13 @@ use sbc_cluster::{Cluster, NodeId};
 use sbc_edge::floating::{Placed, remove_all};
 use sbc_proto::cluster::v1::DeathNotice;
 
+use crate::commands::{Charge, GuardianCommand, Report};
 use crate::mandate;
-use crate::orders::{Charge, Order, Report};
 use crate::vitals::Vitals;
 
 /// The interval at which the guardian looks at the node.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// The seconds after which the kernel ends a guardian that has begun to act, or has lost its orders.
+/// The seconds after which the kernel ends a guardian that has begun to act, or has lost its commands.
 const ENDS_WITHIN_S: u32 = 3;
 /// The longest wait for the kernel to close the sockets of a dead node. A core dump may take longer.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
@@ -30,16 +30,16 @@ const CLOSED_WITHIN: Duration = Duration::from_millis(500);
 pub fn watch(data: &Path) -> anyhow::Result<()> {
     detach()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut orders = BufReader::new(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let mut commands = BufReader::new(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?));
     let mut first = String::new();
-    if orders.read_line(&mut first)? == 0 {
+    if commands.read_line(&mut first)? == 0 {
         return Ok(());
     }
     let charge: Charge = serde_json::from_str(&first)?;
     let vitals = Vitals::open(charge.pid, &charge.thread);
     // This says that the guardian is ready. The node may be dead already.
-    let _ = orders.get_mut().write_all(b"\n");
-    let Some(report) = wait_for_death(orders, &vitals)? else { return Ok(()) };
+    let _ = commands.get_mut().write_all(b"\n");
+    let Some(report) = wait_for_death(commands, &vitals)? else { return Ok(()) };
     nix::unistd::alarm::set(ENDS_WITHIN_S);
     let result = runtime.block_on(act(data, charge, report, &vitals));
     // The look-up of a member's name may still block a thread.
@@ -62,19 +62,19 @@ fn detach() -> io::Result<()> {
 
 /// Returns the node's last report. This loop runs all the time, so it does without a runtime.
 fn wait_for_death(
-    mut orders: BufReader<UnixStream>,
+    mut commands: BufReader<UnixStream>,
     vitals: &Vitals,
 ) -> anyhow::Result<Option<Report>> {
-    orders.get_ref().set_read_timeout(Some(LOOK_EVERY))?;
+    commands.get_ref().set_read_timeout(Some(LOOK_EVERY))?;
     let mut report = None;
     // A timeout leaves the beginning of a line in here.
     let mut line = Vec::new();
     loop {
-        match orders.read_until(b'\n', &mut line) {
+        match commands.read_until(b'\n', &mut line) {
             Ok(_) if line.ends_with(b"\n") => {
-                match serde_json::from_slice::<Order>(&line)? {
-                    Order::Report(next) => report = next,
-                    Order::Ended => return Ok(report),
+                match serde_json::from_slice::<GuardianCommand>(&line)? {
+                    GuardianCommand::Report(next) => report = next,
+                    GuardianCommand::Ended => return Ok(report),
                 }
                 line.clear();
             }

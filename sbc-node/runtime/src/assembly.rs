@@ -77,7 +77,7 @@ impl Assembly {
 
     /// A part that not every node has.
     pub fn find<T: Any + Clone>(&self) -> Option<T> {
-        self.parts[self.place_of::<T>()?].downcast_ref().cloned()
+        self.parts[self.position_of::<T>()?].downcast_ref().cloned()
     }
 
     /// # Errors
@@ -91,16 +91,16 @@ impl Assembly {
     /// # Errors
     /// No earlier subsystem has made this part.
     pub fn take<T: Any>(&mut self) -> anyhow::Result<T> {
-        let part = self.place_of::<T>().and_then(|at| self.parts.remove(at).downcast().ok());
+        let part = self.position_of::<T>().and_then(|at| self.parts.remove(at).downcast().ok());
         part.map(|boxed| *boxed).with_context(missing::<T>)
     }
 
-    fn place_of<T: Any>(&self) -> Option<usize> {
-        let place = self.parts.iter().position(|part| part.is::<T>());
-        if place.is_none() {
+    fn position_of<T: Any>(&self) -> Option<usize> {
+        let position = self.parts.iter().position(|part| part.is::<T>());
+        if position.is_none() {
             self.missed.borrow_mut().push(TypeId::of::<T>());
         }
-        place
+        position
     }
 
     /// Adds a component, and offers it as the part `Arc<C>`.
@@ -133,7 +133,7 @@ impl Assembly {
         self.add_port(Arc::new(Listener(listener)));
     }
 
-    /// Makes the way from the shards to the ports of all earlier subsystems.
+    /// Makes the path from the shards to the ports of all earlier subsystems.
     pub fn connect_ports(&mut self) -> anyhow::Result<()> {
         let all = std::mem::take(&mut self.ports);
         self.put(Arc::new(Ports { all }));

@@ -24,7 +24,7 @@ const STRANGERS_MAX: usize = 10;
 /// The most by which the time of an entry is advanced to follow the previous one.
 const AHEAD_MS_MAX: u64 = 1_000;
 
-/// The way by which a change has reached the node.
+/// The path by which a change has reached the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
     Console,

@@ -98,7 +98,7 @@ impl CdrFinder {
         (!reply.record.is_empty()).then_some(reply.record)
     }
 
-    /// Answers the questions of other nodes, one after the other.
+    /// Answers the queries of other nodes, one after the other.
     async fn serve(self: Arc<Self>, cluster: Arc<Replication>) {
         let mut incoming = cluster.cdrs.incoming.lock().await;
         while let Some((from, wire::CdrQuestion { number, call })) = incoming.recv().await {

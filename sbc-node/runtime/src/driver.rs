@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sbc_cluster::Handle;
 use sbc_contract::consult::Reply;
-use sbc_contract::{ComponentOrder, DynCore, Input, ResolveId, WallClock};
+use sbc_contract::{ComponentCommand, DynCore, Input, ResolveId, WallClock};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_files::time::{offset_ms, unix_ms};
@@ -59,7 +59,7 @@ impl<I> Inbox<I> {
         self.wake();
     }
 
-    /// Causes a turn for news that waits elsewhere.
+    /// Causes a turn for updates that wait elsewhere.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
@@ -169,16 +169,16 @@ impl Driver {
         };
         backlog.push_back(Command::Input(input));
         if backlog.len() == BACKLOG_MAX {
-            tracing::error!(shard, "a shard hangs, or is overloaded: further orders are dropped");
+            tracing::error!(shard, "a shard hangs, or is overloaded: further commands are dropped");
         }
     }
 
-    pub fn order(&mut self, shard: usize, order: ComponentOrder) {
-        self.give(shard, Input::Order(Box::new(order)));
+    pub fn send_command(&mut self, shard: usize, command: ComponentCommand) {
+        self.give(shard, Input::Component(Box::new(command)));
     }
 
-    pub fn order_all(&mut self, order: impl Fn() -> ComponentOrder) {
-        (0..self.shards.len()).for_each(|shard| self.order(shard, order()));
+    pub fn command_all(&mut self, command: impl Fn() -> ComponentCommand) {
+        (0..self.shards.len()).for_each(|shard| self.send_command(shard, command()));
     }
 
     /// Answers the query of a shard.
@@ -216,7 +216,7 @@ impl Driver {
                 None => pending().await,
             }
         };
-        let news = async {
+        let updates = async {
             if pace != Pace::Urgent {
                 sleep(TURN).await;
             }
@@ -229,7 +229,7 @@ impl Driver {
         tokio::select! {
             biased;
             () = input => {}
-            () = news => {}
+            () = updates => {}
         }
     }
 }
@@ -242,19 +242,19 @@ mod tests {
     use super::*;
 
     fn next_call(mailbox: &Mailbox<DynCore>) -> Option<u64> {
-        let Command::Input(Input::Order(order)) = mailbox.next_command()? else { panic!() };
-        let ComponentOrder::NoCredit(CallId(call)) = *order else { panic!() };
+        let Command::Input(Input::Component(command)) = mailbox.next_command()? else { panic!() };
+        let ComponentCommand::NoCredit(CallId(call)) = *command else { panic!() };
         Some(call)
     }
 
     #[tokio::test]
-    async fn a_full_shard_gets_its_orders_later_and_holds_up_no_other() {
+    async fn a_full_shard_gets_its_commands_later_and_holds_up_no_other() {
         let (handles, mailboxes): (Vec<_>, Vec<_>) =
             (0..2).map(|_| mailbox_with(1, 1).unwrap()).unzip();
         let shards = Arc::new(Shards { handles, stats: Vec::new() });
         let mut driver = Driver::new(Feed::new(None, &[]), shards);
         for (shard, call) in [(0, 1), (0, 2), (0, 3), (1, 4)] {
-            driver.order(shard, ComponentOrder::NoCredit(CallId(call)));
+            driver.send_command(shard, ComponentCommand::NoCredit(CallId(call)));
         }
         driver.wait(Pace::Idle, None, pending()).await;
         assert_eq!(next_call(&mailboxes[1]), Some(4));

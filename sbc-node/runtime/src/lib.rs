@@ -9,7 +9,7 @@
 //! in_force     the configuration in force; `sources` has the texts that it was loaded from
 //! assembly     a node while its subsystems are added
 //! driver       the loop that runs a machine without I/O; `timers` keeps a machine's deadlines
-//! ports        the way from the shards to the components
+//! ports        the path from the shards to the components
 //! component    the trait
 //! ```
 

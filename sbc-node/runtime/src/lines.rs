@@ -1,4 +1,4 @@
-//! Runs the switchboard of shared lines (`sbc-lines`): brings it the reports and questions of the shards and the
+//! Runs the switchboard of shared lines (`sbc-lines`): brings it the reports and queries of the shards and the
 //! rows of the cluster, and carries out its outputs.
 
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::Handle;
 use sbc_contract::call_id::CallId;
-use sbc_contract::consult::{Question, Reply};
+use sbc_contract::consult::{Reply, ServiceQuery};
 use sbc_contract::lines::{LineCall, LineReply, LineReport};
-use sbc_contract::{ComponentOrder, Event, ResolveId, WatchReport};
+use sbc_contract::{ComponentCommand, Event, ResolveId, WatchReport};
 use sbc_edge::shard::shards::Shards;
 use sbc_lines::{Cluster, Input, Output, Switchboard, Ticket};
-use sbc_policy::services::PendingQuestion;
+use sbc_policy::services::PendingQuery;
 use sbc_store::feed::Feed;
 
 use crate::assembly::Assembly;
@@ -24,7 +24,7 @@ use crate::component::Component;
 use crate::driver::{Driver, Inbox, Machine, Pace};
 use crate::ports::{Port, WatchedCalls};
 
-/// The questions and the reports of seizures that may wait for a turn. Further seizures are refused.
+/// The queries and the reports of seizures that may wait for a turn. Further seizures are refused.
 const INBOX_MAX: usize = 200_000;
 
 pub struct Lines {
@@ -78,7 +78,7 @@ impl Machine for &Lines {
         let others = self.inbox.take();
         let calls = self.calls.take().into_iter();
         let calls = calls.map(|(id, call)| Input::Report(LineReport::Call(id.0, call)));
-        let inputs = [Input::Rows(driver.feed.news())].into_iter().chain(calls).chain(others);
+        let inputs = [Input::Rows(driver.feed.updates())].into_iter().chain(calls).chain(others);
         self.switchboard.lock().handle(driver.now().at, &Members(&driver.feed), inputs);
     }
 
@@ -90,7 +90,7 @@ impl Machine for &Lines {
         match output {
             Output::Write(write) => driver.feed.write(write),
             Output::Show(line, appearances) => {
-                driver.order_all(|| ComponentOrder::Line(line.clone(), appearances.clone()));
+                driver.command_all(|| ComponentCommand::Line(line.clone(), appearances.clone()));
             }
             Output::Reply(Ticket { shard, id }, reply) => {
                 let [granted, busy, undecided] = &self.replies;
@@ -148,14 +148,14 @@ impl Port for Lines {
         }
     }
 
-    fn ask(&self, pending: PendingQuestion) -> Option<PendingQuestion> {
-        let Question::Line(question) = &*pending.question else { return Some(pending) };
+    fn ask(&self, pending: PendingQuery) -> Option<PendingQuery> {
+        let ServiceQuery::Line(query) = &*pending.query else { return Some(pending) };
         if !self.inbox.has_room() {
             return Some(pending);
         }
         let ticket = Ticket { shard: pending.shard, id: pending.id.0 };
         self.is_in_use.store(true, Ordering::Relaxed);
-        self.inbox.push(Input::Question(ticket, question.clone()));
+        self.inbox.push(Input::Query(ticket, query.clone()));
         None
     }
 }

@@ -30,9 +30,9 @@ pub fn relay(node: &mut Assembly) -> anyhow::Result<()> {
     let anchor: Arc<MediaAnchor> = node.add(anchor);
     let running: Arc<InForce> = node.get()?;
     let cluster = Replication::for_components(node);
-    let orders_of: standby::StandbyOrders = node.get()?;
+    let settings_of: standby::StandbySettings = node.get()?;
     node.on_start(move || {
-        standby::spawn(&running, cluster.as_deref(), &anchor, standby, orders_of)
+        standby::spawn(&running, cluster.as_deref(), &anchor, standby, settings_of)
     });
     Ok(())
 }
@@ -71,7 +71,7 @@ fn settings(config: &Config) -> media_anchor::config::Config {
 pub fn kernel(node: &mut Assembly) -> anyhow::Result<()> {
     let config = &node.config;
     let opened = kernel::open(&kernel::KernelConfig {
-        way: config.kernel,
+        backend: config.kernel,
         table: crate::fence::table_name("media", &config.node.name),
         flows_max: config.kernel_flows_max,
         devices: kernel_devices(config),
@@ -102,7 +102,7 @@ impl Component for KernelAlarms {
 fn kernel_alarm(mode: KernelMode, status: kernel::KernelStatus) -> Option<Alarm> {
     let (subject, problem) = match mode {
         KernelMode::Auto | KernelMode::Off => return None,
-        _ if status.way == "off" => ("kernel relay", status.reason),
+        _ if status.backend == "off" => ("kernel relay", status.reason),
         KernelMode::Ebpf => ("kernel bypass", status.intake_error?),
         KernelMode::Nftables | KernelMode::Required => return None,
     };
@@ -130,9 +130,10 @@ mod tests {
 
     #[test]
     fn only_a_kernel_relay_that_the_operator_has_asked_for_raises_an_alarm() {
-        let alarm = |mode, way, intake_error: Option<&str>| {
+        let alarm = |mode, backend, intake_error: Option<&str>| {
             let (reason, intake_error) = ("rejected".to_owned(), intake_error.map(str::to_owned));
-            let status = kernel::KernelStatus { way, reason, intake_error, ..Default::default() };
+            let status =
+                kernel::KernelStatus { backend, reason, intake_error, ..Default::default() };
             kernel_alarm(mode, status).map(|alarm| alarm.text)
         };
         for mode in [KernelMode::Ebpf, KernelMode::Nftables, KernelMode::Required] {

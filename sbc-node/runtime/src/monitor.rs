@@ -41,7 +41,7 @@ use crate::resources;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The interval at which the usual ASR is saved. A change of the alarms is saved at once.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
-/// The interval for disks, and for questions to other nodes.
+/// The interval for disks, and for queries to other nodes.
 const SLOW_EVERY: Duration = Duration::from_secs(10);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -177,12 +177,12 @@ impl Monitor {
     pub fn trunk_health(&self, trunk: &Trunk) -> TrunkHealth {
         let answers = trunk.status().peers.iter().any(|(_, health)| *health == PeerHealth::Up);
         let condition = self.health.lock().traffic.condition(unix_ms(), trunk.name());
-        // A gateway has an alarm if its last attempt has failed. That to a centre connects by itself, and
+        // A gateway has an alarm if its last attempt has failed. That to an SMSC connects by itself, and
         // that to a bot for each call.
         let kind =
             self.reports.running.load().config.peer_names.gateway(trunk.name()).map(|it| it.kind);
         let has_worked = match kind {
-            Some(PeerKind::Centre | PeerKind::Xmpp) => true,
+            Some(PeerKind::Smsc | PeerKind::Xmpp) => true,
             Some(PeerKind::Bot) => {
                 trunk.calls() > 0 || self.health.lock().traffic.is_in_use(unix_ms(), trunk.name())
             }
@@ -198,7 +198,7 @@ impl Monitor {
         }
     }
 
-    /// The cause in the alarm of a trunk's bot or message centre.
+    /// The cause in the alarm of a trunk's bot or SMSC.
     pub fn gateway_problem(&self, trunk: &Trunk) -> Option<String> {
         let subject = self.reports.running.load().config.peer_names.gateway(trunk.name())?.title();
         self.health.lock().log.problem_of(&subject).map(str::to_owned)

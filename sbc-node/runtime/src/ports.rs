@@ -1,5 +1,5 @@
-//! The one way from the shards to the components: events, questions, and the messages for the peers inside
-//! the process. Orders go back by a [`Driver`](crate::driver::Driver).
+//! The one path from the shards to the components: events, queries, and the messages for the peers inside
+//! the process. Commands go back by a [`Driver`](crate::driver::Driver).
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_contract::{Event, Input, InternalCall};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
-use sbc_policy::services::PendingQuestion;
+use sbc_policy::services::PendingQuery;
 
 /// The calls that one component may watch.
 const WATCHED_MAX: usize = 1_000_000;
@@ -28,9 +28,9 @@ pub trait Port: Send + Sync {
 
     fn event(&self, _shard: usize, _: &Event) {}
 
-    /// Takes a question that it will answer, and gives any other back.
-    fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        Some(question)
+    /// Takes a query that it will answer, and gives any other back.
+    fn ask(&self, query: PendingQuery) -> Option<PendingQuery> {
+        Some(query)
     }
 
     /// `None` unless it relays MSRP.
@@ -57,9 +57,9 @@ impl Ports {
         self.all.iter().for_each(|port| port.event(shard, event));
     }
 
-    /// Asks the last port first, and gives the question back if none takes it.
-    pub fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        self.all.iter().rev().try_fold(question, |question, port| port.ask(question))
+    /// Asks the last port first, and gives the query back if none takes it.
+    pub fn ask(&self, query: PendingQuery) -> Option<PendingQuery> {
+        self.all.iter().rev().try_fold(query, |query, port| port.ask(query))
     }
 
     pub fn msrp_terms(&self) -> Option<MsrpTerms> {
@@ -98,53 +98,53 @@ pub async fn name_call(shards: &Shards) -> Option<(usize, InternalCall)> {
 
 /// The reports of calls on their way to a component's task.
 ///
-/// A call has one place, in which a later report replaces an earlier one. It keeps that place until the task
-/// has taken its last report. At the bound further calls get no place, so a call that has one never loses
+/// A call has one slot, in which a later report replaces an earlier one. It keeps that slot until the task
+/// has taken its last report. At the bound further calls get no slot, so a call that has one never loses
 /// its end.
 pub struct WatchedCalls<R> {
-    places: Mutex<Places<R>>,
+    slots: Mutex<ReportSlots<R>>,
     calls_max: usize,
 }
 
-struct Places<R> {
+struct ReportSlots<R> {
     shard_of: HashMap<CallId, usize>,
     /// Each report, and whether it is the last.
     waiting: BTreeMap<CallId, (R, bool)>,
 }
 
-impl<R> Places<R> {
+impl<R> ReportSlots<R> {
     fn admit(&mut self, shard: usize, call: CallId, calls_max: usize) -> bool {
-        let has_place = self.shard_of.len() < calls_max || self.shard_of.contains_key(&call);
-        if has_place {
+        let has_slot = self.shard_of.len() < calls_max || self.shard_of.contains_key(&call);
+        if has_slot {
             self.shard_of.insert(call, shard);
         }
-        has_place
+        has_slot
     }
 }
 
 impl<R> Default for WatchedCalls<R> {
     fn default() -> WatchedCalls<R> {
-        let places = Places { shard_of: HashMap::new(), waiting: BTreeMap::new() };
-        WatchedCalls { places: Mutex::new(places), calls_max: WATCHED_MAX }
+        let slots = ReportSlots { shard_of: HashMap::new(), waiting: BTreeMap::new() };
+        WatchedCalls { slots: Mutex::new(slots), calls_max: WATCHED_MAX }
     }
 }
 
 impl<R> WatchedCalls<R> {
-    /// Gives a call its place before its first report; `false` at the bound.
+    /// Gives a call its slot before its first report; `false` at the bound.
     pub fn admit(&self, shard: usize, call: CallId) -> bool {
-        self.places.lock().admit(shard, call, self.calls_max)
+        self.slots.lock().admit(shard, call, self.calls_max)
     }
 
     pub fn report(&self, shard: usize, call: CallId, report: R, is_last: bool) {
-        let mut places = self.places.lock();
-        if places.admit(shard, call, self.calls_max) {
-            places.waiting.insert(call, (report, is_last));
+        let mut slots = self.slots.lock();
+        if slots.admit(shard, call, self.calls_max) {
+            slots.waiting.insert(call, (report, is_last));
         }
     }
 
     /// The latest report of each call that has changed.
     pub fn take(&self) -> Vec<(CallId, R)> {
-        let Places { shard_of, waiting } = &mut *self.places.lock();
+        let ReportSlots { shard_of, waiting } = &mut *self.slots.lock();
         let take = |(call, (report, is_last))| {
             if is_last {
                 shard_of.remove(&call);
@@ -156,7 +156,7 @@ impl<R> WatchedCalls<R> {
 
     /// The shard of a call, until its last report is taken.
     pub fn shard_of(&self, call: CallId) -> Option<usize> {
-        self.places.lock().shard_of.get(&call).copied()
+        self.slots.lock().shard_of.get(&call).copied()
     }
 }
 

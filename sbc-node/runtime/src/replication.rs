@@ -649,10 +649,11 @@ impl Component for Replication {
         }
         let time = self.handle.clock().now();
         if time.is_corrected() {
-            let way = if time.ahead_ms > 0 { "ahead of" } else { "behind" };
+            let relation = if time.ahead_ms > 0 { "ahead of" } else { "behind" };
             let seconds = time.ahead_ms.unsigned_abs().saturating_add(500) / 1_000;
-            let problem =
-                format!("the clock is {seconds} s {way} the cluster's time, which this node uses");
+            let problem = format!(
+                "the clock is {seconds} s {relation} the cluster's time, which this node uses"
+            );
             alarms.push(Alarm::of_kind(AlarmKind::Clock, problem));
         }
         let status = self.taken.status();

@@ -13,7 +13,7 @@ use sbc_edge::telemetry::log::LogControl;
 use sbc_edge::transport::connection_policy::ConnectionPolicies;
 use sbc_edge::transport::stun_server;
 use sbc_policy::script::{LuaSource, Shared, replicate};
-use sbc_policy::services::{self, PendingQuestion, Services};
+use sbc_policy::services::{self, PendingQuery, Services};
 use sbc_policy::stir::{KeyRing, SignerStats};
 use sbc_policy::users::lookup::{self, Lookup};
 use tokio::sync::mpsc::error::TrySendError;
@@ -84,20 +84,20 @@ pub fn for_calls(node: &mut Assembly) -> anyhow::Result<()> {
     let dns: Arc<Client> = node.get()?;
     let all = Services::new(&node.config.services, dns).context("services")?;
     let all: Arc<Services> = node.add_with_metrics(all);
-    let questions = services::start(&all, node.shards.handles.clone());
-    node.add_port(Arc::new(Questions(questions)));
+    let queries = services::start(&all, node.shards.handles.clone());
+    node.add_port(Arc::new(QueryPort(queries)));
     node.add(RateDecks);
     let in_force = node.get()?;
     node.add_with_metrics::<CallerIdentity>(CallerIdentity::new(in_force));
     Ok(())
 }
 
-/// Takes the questions that no later subsystem has taken.
-struct Questions(mpsc::Sender<PendingQuestion>);
+/// Takes the queries that no later subsystem has taken.
+struct QueryPort(mpsc::Sender<PendingQuery>);
 
-impl Port for Questions {
-    fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        self.0.try_send(question).err().map(TrySendError::into_inner)
+impl Port for QueryPort {
+    fn ask(&self, query: PendingQuery) -> Option<PendingQuery> {
+        self.0.try_send(query).err().map(TrySendError::into_inner)
     }
 }
 

@@ -16,9 +16,9 @@ use media_anchor::{
     StandbyStream,
 };
 use sbc_base::supervisor::supervised;
-use sbc_cluster::{ChangePlace, Dialog, DialogKey, Handle};
+use sbc_cluster::{ChangeCursor, Dialog, DialogKey, Handle};
 use sbc_config::{Config, FailoverMode};
-use sbc_contract::media::{Keys, Processing, Protection, StreamOrders};
+use sbc_contract::media::{Keys, Processing, Protection, StreamSettings};
 use sbc_contract::{ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
 use sbc_edge::cluster::keys::call_of;
 use sbc_store::beat::Beat;
@@ -34,9 +34,9 @@ const AT_ONCE: usize = 256;
 /// Dialogs handled in one tick: 40,000 a second.
 const PER_TICK: usize = 2_048;
 
-/// Derives the relay's orders for each stream from the SDPs in a call's record. That is a rule of the B2BUA, so
+/// Derives the relay's settings for each stream from the SDPs in a call's record. That is a rule of the B2BUA, so
 /// the process passes it in.
-pub type StandbyOrders = fn(&ReplicatedCall) -> Vec<StreamOrders>;
+pub type StandbySettings = fn(&ReplicatedCall) -> Vec<StreamSettings>;
 
 /// The state of a call in the table.
 enum CallStatus {
@@ -51,7 +51,7 @@ enum CallStatus {
 struct DialogFollower {
     handle: Handle,
     standby: Standby,
-    orders_of: StandbyOrders,
+    settings_of: StandbySettings,
     dormant: Option<Dormant>,
     /// Encrypted calls of other nodes that have sessions here.
     prepared: HashMap<DialogKey, ChangedStreams>,
@@ -59,7 +59,7 @@ struct DialogFollower {
     ours: HashSet<DialogKey>,
     /// Address groups whose calls are prepared here.
     groups: BTreeSet<u32>,
-    place: ChangePlace,
+    cursor: ChangeCursor,
     /// Dialogs to look at next.
     pending: VecDeque<DialogKey>,
     /// Calls of other nodes that the anchor has on standby.
@@ -77,7 +77,7 @@ pub(crate) fn spawn(
     cluster: Option<&Replication>,
     anchor: &MediaAnchor,
     standby: Option<Standby>,
-    orders_of: StandbyOrders,
+    settings_of: StandbySettings,
 ) {
     let running = in_force.load_full();
     let (Some(standby), Some(cluster), Some(settings)) =
@@ -95,10 +95,10 @@ pub(crate) fn spawn(
         prepared: HashMap::new(),
         ours: HashSet::new(),
         groups: BTreeSet::new(),
-        place: ChangePlace::default(),
+        cursor: ChangeCursor::default(),
         pending: VecDeque::new(),
         on_standby: HashSet::new(),
-        orders_of,
+        settings_of,
         loaded_ms: running.loaded_ms,
         leased: false,
     };
@@ -129,13 +129,13 @@ impl DialogFollower {
             if running.loaded_ms != self.loaded_ms {
                 // The interfaces' addresses may have changed.
                 self.loaded_ms = running.loaded_ms;
-                self.place = ChangePlace::default();
+                self.cursor = ChangeCursor::default();
             }
             let id = self.handle.id();
             let groups = self.handle.read(|tables| tables.groups_to_prepare(id));
             if groups != self.groups {
                 self.groups = groups;
-                self.place = ChangePlace::default();
+                self.cursor = ChangeCursor::default();
             }
             self.gather();
             has_caught_up = self.pending.is_empty();
@@ -148,10 +148,10 @@ impl DialogFollower {
         if self.pending.len() >= PER_TICK {
             return;
         }
-        let place = &mut self.place;
+        let cursor = &mut self.cursor;
         let known = self.on_standby.iter().chain(&self.ours);
         let keys = self.handle.read(|tables| {
-            tables.dialogs_since(place, PER_TICK).unwrap_or_else(|| {
+            tables.dialogs_since(cursor, PER_TICK).unwrap_or_else(|| {
                 let gone = known.filter(|key| tables.dialog(key).is_none());
                 tables.dialogs().map(|(key, _)| key).chain(gone).copied().collect()
             })
@@ -201,7 +201,7 @@ impl DialogFollower {
                 Ok(record) if record.end().is_some() => self.dismiss(key, call)?,
                 Ok(record) => {
                     let (plain, changed) =
-                        streams(config, &record, self.orders_of, self.standby.can_renumber());
+                        streams(config, &record, self.settings_of, self.standby.can_renumber());
                     self.standby.put(call, &plain)?;
                     self.on_standby.insert(key);
                     self.prepare(key, changed);
@@ -274,7 +274,7 @@ struct ChangedStreams {
 fn streams(
     config: &Config,
     record: &ReplicatedCall,
-    orders_of: StandbyOrders,
+    settings_of: StandbySettings,
     can_renumber: bool,
 ) -> (Vec<Option<StandbyStream>>, ChangedStreams) {
     let has_keys =
@@ -282,13 +282,13 @@ fn streams(
     let groups = [record.a.group, record.b.group];
     let mut plain = Vec::new();
     let mut changed = ChangedStreams::default();
-    let orders = match record.streams.iter().all(|stream| stream.is_plain) {
-        true => vec![StreamOrders::default(); record.streams.len()],
-        false => orders_of(record),
+    let settings = match record.streams.iter().all(|stream| stream.is_plain) {
+        true => vec![StreamSettings::default(); record.streams.len()],
+        false => settings_of(record),
     };
-    for (record, orders) in record.streams.iter().zip(orders) {
-        let conversions = orders.converts().then_some(orders.processings);
-        let protections = orders.protections;
+    for (record, settings) in record.streams.iter().zip(settings) {
+        let conversions = settings.converts().then_some(settings.processings);
+        let protections = settings.protections;
         let stream = stream(config, record, groups);
         let is_renumbered = record.a.source.is_some() || record.b.source.is_some();
         let fits_kernel = conversions.is_none() && (can_renumber || !is_renumbered);

@@ -1,4 +1,4 @@
-//! The way by which the SMS gateway pays for a text of a prepaid trunk, and gets the price back.
+//! The path by which the SMS gateway pays for a text of a prepaid trunk, and gets the price back.
 //!
 //! The component of prepaid calls offers it as the part `Arc<dyn TextCredit>`. The gateway debits a text before
 //! it accepts it, keeps the [`TextDebit`] in the text's row, and refunds the parts that do not arrive.

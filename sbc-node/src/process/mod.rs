@@ -114,7 +114,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
         tracing::warn!(%error, "cannot put the permitted capabilities into effect");
     }
     // The service must be able to go on with the data of a node that root has run by hand.
-    owner::create_files_for(&loaded.config.data_places())?;
+    owner::create_files_for(&loaded.config.data_paths())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("slow")
@@ -297,7 +297,7 @@ async fn stop(context: &Context, kind: Stop) {
     if let Some(cluster) = unmoved {
         tokio::select! {
             _ = context.shards.calls_gone(drained_by) => {}
-            () = cluster.await_heir() => {
+            () = cluster.await_successor() => {
                 let moved = cluster.move_away(move_time).await;
                 tracing::info!(moved, "second hand-over of calls and addresses");
                 if moved {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use sbc_cdrs::pending::PendingCdrs;
 use sbc_cdrs::writer::CdrSink;
 use sbc_contract::call_id::CallId;
-use sbc_contract::consult::Question;
+use sbc_contract::consult::ServiceQuery;
 use sbc_contract::net::Flow;
 use sbc_contract::registrar::AskUser;
 use sbc_contract::routing::CapacityRequest;
@@ -24,7 +24,7 @@ use sbc_edge::resolve::Request;
 use sbc_edge::shard::run::{Forwarding, NodeHandle};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::trace::Note;
-use sbc_policy::services::PendingQuestion;
+use sbc_policy::services::PendingQuery;
 use sbc_policy::users::lookup;
 use sbc_runtime::Assembly;
 use sbc_runtime::ports::Ports;
@@ -49,7 +49,7 @@ pub struct ShardNodeHandle {
     ladders: Ladders,
     resolver: Option<mpsc::Sender<Request>>,
     /// `None` without an external system for users.
-    users: Option<mpsc::Sender<lookup::Question>>,
+    users: Option<mpsc::Sender<lookup::UserQuery>>,
 }
 
 impl ShardNodeHandle {
@@ -124,13 +124,13 @@ impl NodeHandle for ShardNodeHandle {
     }
 
     fn find_user(&mut self, id: ResolveId, ask: Box<AskUser>) -> bool {
-        let question = lookup::Question { shard: self.shard, id, ask };
-        self.users.as_ref().is_some_and(|users| users.try_send(question).is_ok())
+        let query = lookup::UserQuery { shard: self.shard, id, ask };
+        self.users.as_ref().is_some_and(|users| users.try_send(query).is_ok())
     }
 
-    fn ask(&mut self, id: ResolveId, question: Box<Question>) -> Option<Box<Question>> {
-        let left = self.ports.ask(PendingQuestion { shard: self.shard, id, question })?;
-        Some(left.question)
+    fn ask(&mut self, id: ResolveId, query: Box<ServiceQuery>) -> Option<Box<ServiceQuery>> {
+        let left = self.ports.ask(PendingQuery { shard: self.shard, id, query })?;
+        Some(left.query)
     }
 
     fn request_capacity(&mut self, id: ResolveId, request: CapacityRequest) -> bool {

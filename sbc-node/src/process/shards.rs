@@ -69,7 +69,7 @@ pub(super) fn open(
 
 fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<DynCore> {
     let mut machine = Core::new(node.get()?, rand::random(), clock);
-    machine.set_place(u32::try_from(index)?, u32::try_from(node.shards.len())?);
+    machine.set_shard_index(u32::try_from(index)?, u32::try_from(node.shards.len())?);
     machine.start_script(clock.at);
     if index == PROBING_SHARD {
         machine.probe_trunks(clock.at, 0);

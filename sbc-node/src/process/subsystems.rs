@@ -95,7 +95,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
 
 /// Adds the functions that need the core. The crates that call them depend only on the contract.
 fn core_functions(node: &mut Assembly) -> anyhow::Result<()> {
-    node.put::<standby::StandbyOrders>(sbc_core::standby_orders);
+    node.put::<standby::StandbySettings>(sbc_core::standby_settings);
     node.put::<replay::Replayer>(sbc_rehearsal::replay::run);
     Ok(())
 }

@@ -20,18 +20,18 @@ use crate::replicated_call::VERSION;
 
 /// The time that other nodes may take to search their files.
 const ANSWER_TIME: Duration = Duration::from_secs(20);
-/// Maximum number of questions of other nodes that wait. They are answered one after the other.
-const QUESTIONS_MAX: usize = 16;
+/// Maximum number of queries of other nodes that wait. They are answered one after the other.
+const QUERIES_MAX: usize = 16;
 
-/// Takes the answers to one question: the result of each node.
+/// Takes the answers to one query: the result of each node.
 type Answers = mpsc::Sender<(NodeId, Option<Found>)>;
 
 /// This node's side of the search: its queries to other nodes, and their queries to it.
 pub struct CdrSearch {
     handle: Handle,
-    questions: mpsc::Sender<(NodeId, wire::CdrQuestion)>,
+    queries: mpsc::Sender<(NodeId, wire::CdrQuestion)>,
     pub incoming: tokio::sync::Mutex<mpsc::Receiver<(NodeId, wire::CdrQuestion)>>,
-    /// This node's open questions, by their number.
+    /// This node's open queries, by their number.
     pending: Mutex<HashMap<u64, Answers>>,
     numbers: AtomicU64,
 }
@@ -61,19 +61,19 @@ impl CdrSearchResult {
 
 impl CdrSearch {
     pub fn new(handle: Handle) -> CdrSearch {
-        let (questions, incoming) = mpsc::channel(QUESTIONS_MAX);
+        let (queries, incoming) = mpsc::channel(QUERIES_MAX);
         CdrSearch {
             handle,
-            questions,
+            queries,
             incoming: tokio::sync::Mutex::new(incoming),
             pending: Mutex::default(),
             numbers: AtomicU64::default(),
         }
     }
 
-    /// Takes another node's question; false if too many wait.
-    pub fn question(&self, from: NodeId, question: wire::CdrQuestion) -> bool {
-        self.questions.try_send((from, question)).is_ok()
+    /// Takes another node's query; false if too many wait.
+    pub fn query(&self, from: NodeId, query: wire::CdrQuestion) -> bool {
+        self.queries.try_send((from, query)).is_ok()
     }
 
     /// Takes another node's answer; false if nobody waits for it any more.
@@ -97,9 +97,9 @@ impl CdrSearch {
             pending.retain(|_, answers| !answers.is_closed());
             pending.insert(number, sender);
         }
-        let question = wire::CdrQuestion { number, call: call.to_owned() };
-        let question = encode(Body::CdrQuestion(question));
-        others.retain(|id, name| match self.handle.relay(*id, question.clone()) {
+        let query = wire::CdrQuestion { number, call: call.to_owned() };
+        let query = encode(Body::CdrQuestion(query));
+        others.retain(|id, name| match self.handle.relay(*id, query.clone()) {
             Ok(()) => true,
             Err(error) => {
                 outcome.unsearched.insert(name.clone(), error.to_string());

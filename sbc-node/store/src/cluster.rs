@@ -481,7 +481,7 @@ mod tests {
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
     use sbc_contract::net::{InterfaceId, Transport};
-    use sbc_contract::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+    use sbc_contract::queues::{CallRef, InheritedPosition, QueueEntry, QueueOutcome};
     use sbc_contract::routing::TrunkConfig;
     use sbc_edge::shard::delivery::EndElsewhere;
     use tokio::time::sleep;
@@ -585,16 +585,19 @@ mod tests {
             from_tag: call.a.dialog.remote_tag.to_string(),
             early_only: false,
         };
-        let earlier = InheritedPlace { call: CallRef(7), since_ms: call.answered_ms - 60_000 };
+        let earlier = InheritedPosition { call: CallRef(7), since_ms: call.answered_ms - 60_000 };
         for (inherited, waited_ms) in [(None, 0), (Some(earlier), 60_000)] {
-            let visit = QueueVisit::new("600@example.com".into(), QueueOutcome::Other);
-            call.billing.queue = Some(Box::new(QueueVisit { inherited, ..visit }));
+            let entry = QueueEntry::new("600@example.com".into(), QueueOutcome::Other);
+            call.billing.queue = Some(Box::new(QueueEntry { inherited, ..entry }));
             let written = handle.propose_within(put(&handle, &call).0, Duration::from_secs(60));
             written.await.expect("written");
             let found = link::find_dialog(&handle, &name).expect("the call");
-            let (_, place) = *found.waits_in.expect("its place");
+            let (_, position) = *found.waits_in.expect("its place");
             // The node's offset may have been adjusted since it was read.
-            assert!(place.since_ms.abs_diff(now.unix_ms - waited_ms) < 1_000, "{place:?}, {now:?}");
+            assert!(
+                position.since_ms.abs_diff(now.unix_ms - waited_ms) < 1_000,
+                "{position:?}, {now:?}"
+            );
         }
         handle.stop();
     }

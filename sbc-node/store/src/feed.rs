@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sbc_cluster::{ChangePlace, Command, Handle, NodeId, NodeState, RowWrite, Signals, Tables};
+use sbc_cluster::{ChangeCursor, Command, Handle, NodeId, NodeState, RowWrite, Signals, Tables};
 use sbc_contract::call_id::CallId;
 use sbc_edge::cluster::keys::dialog_key;
-use sbc_table::{Kind, Memory, RowNews, Standing, Terms, Write};
+use sbc_table::{Kind, Memory, NodeMembership, RowUpdates, Terms, Write};
 use tokio::sync::Notify;
 
 use crate::local_rows::{LocalRows, Mailbox};
@@ -17,7 +17,7 @@ use crate::local_rows::{LocalRows, Mailbox};
 /// A write that the cluster has not confirmed in this time ends as not applied.
 pub const WRITE_WITHIN: Duration = Duration::from_secs(5);
 
-/// In each turn, give the machine [`Feed::news`] and pass its writes to [`Feed::write`]. Then wait for
+/// In each turn, give the machine [`Feed::updates`] and pass its writes to [`Feed::write`]. Then wait for
 /// [`Feed::changed`], after a short pause: every entry of the log ends that wait.
 pub struct Feed {
     kinds: &'static [&'static Kind],
@@ -26,12 +26,12 @@ pub struct Feed {
 }
 
 enum Source {
-    Cluster { handle: Handle, place: ChangePlace, entries: Signals },
+    Cluster { handle: Handle, cursor: ChangeCursor, entries: Signals },
     Alone { memory: Memory, began: Instant },
     Local { rows: LocalRows, mailbox: Arc<Mailbox> },
 }
 
-/// The writes that have ended since the last news.
+/// The writes that have ended since the last updates.
 #[derive(Default)]
 struct Ends {
     written: Mutex<Vec<(String, bool)>>,
@@ -42,9 +42,11 @@ impl Feed {
     /// The prefix of each kind must have two `/`, which makes it cheap to read.
     pub fn new(cluster: Option<Handle>, kinds: &'static [&'static Kind]) -> Feed {
         let source = match cluster {
-            Some(handle) => {
-                Source::Cluster { entries: handle.writes(), handle, place: ChangePlace::default() }
-            }
+            Some(handle) => Source::Cluster {
+                entries: handle.writes(),
+                handle,
+                cursor: ChangeCursor::default(),
+            },
             None => Source::Alone { memory: Memory::default(), began: Instant::now() },
         };
         let mut feed = Feed { kinds, source, ends: Arc::default() };
@@ -52,7 +54,7 @@ impl Feed {
         feed
     }
 
-    /// A feed of a node alone whose rows outlast it. All rows come with later news, and may be of any kind.
+    /// A feed of a node alone whose rows outlast it. All rows come with later updates, and may be of any kind.
     pub fn local(rows: LocalRows) -> Feed {
         let source = Source::Local { rows, mailbox: Arc::default() };
         let mut feed = Feed { kinds: &[], source, ends: Arc::default() };
@@ -61,28 +63,28 @@ impl Feed {
     }
 
     /// All rows at first, and then all that has happened since the last call.
-    pub fn news(&mut self) -> RowNews {
+    pub fn updates(&mut self) -> RowUpdates {
         match &mut self.source {
-            Source::Alone { memory, began } => memory.news(elapsed_ms(*began)),
-            Source::Local { mailbox, .. } => take(&mut *mailbox.news.lock()),
-            Source::Cluster { handle, place, .. } => {
+            Source::Alone { memory, began } => memory.updates(elapsed_ms(*began)),
+            Source::Local { mailbox, .. } => take(&mut *mailbox.updates.lock()),
+            Source::Cluster { handle, cursor, .. } => {
                 // The rows are read after the ends of writes, so that they have what those have written.
                 let written = take(&mut *self.ends.written.lock());
-                RowNews { written, ..read(handle, place, self.kinds) }
+                RowUpdates { written, ..read(handle, cursor, self.kinds) }
             }
         }
     }
 
-    /// Lets the next news have all rows.
+    /// Lets the next updates have all rows.
     pub fn rewind(&mut self) {
         match &mut self.source {
             Source::Alone { memory, .. } => memory.rewind(),
             Source::Local { rows, mailbox } => rows.send(mailbox, None),
-            Source::Cluster { place, .. } => *place = ChangePlace::default(),
+            Source::Cluster { cursor, .. } => *cursor = ChangeCursor::default(),
         }
     }
 
-    /// Begins a write. Later news has its end.
+    /// Begins a write. A later update reports its end.
     pub fn write(&mut self, write: Write) {
         match &mut self.source {
             Source::Alone { memory, began } => {
@@ -102,7 +104,7 @@ impl Feed {
         }
     }
 
-    /// Waits until there may be news. It is safe to cancel.
+    /// Waits until there may be updates. It is safe to cancel.
     pub async fn changed(&mut self) {
         let entries = match &mut self.source {
             Source::Cluster { entries, .. } => entries,
@@ -142,8 +144,8 @@ impl Feed {
         self.cluster().map(|cluster| cluster.read(live)).unwrap_or_default()
     }
 
-    pub fn standing(&self) -> Standing {
-        Standing { live_nodes: self.live_nodes(), has_lease: self.has_lease() }
+    pub fn membership(&self) -> NodeMembership {
+        NodeMembership { live_nodes: self.live_nodes(), has_lease: self.has_lease() }
     }
 
     /// Whether this member gives its work to the others.
@@ -174,22 +176,22 @@ pub(crate) fn command(Write { name, value, terms }: Write) -> Command {
 }
 
 /// The rows as they are at one entry of the log.
-fn read(handle: &Handle, place: &mut ChangePlace, kinds: &[&Kind]) -> RowNews {
+fn read(handle: &Handle, cursor: &mut ChangeCursor, kinds: &[&Kind]) -> RowUpdates {
     let change = |name: &[u8], value: Option<&Arc<[u8]>>| {
         (String::from_utf8_lossy(name).into_owned(), value.cloned().map(Bytes::from_owner))
     };
-    let since_place = handle.read(|tables| {
-        let names = tables.items_since(place, usize::MAX).ok_or_else(|| tables.freeze_items())?;
+    let since_cursor = handle.read(|tables| {
+        let names = tables.items_since(cursor, usize::MAX).ok_or_else(|| tables.freeze_items())?;
         let ours = names.iter().filter(|name| kinds.iter().any(|kind| kind.key(&name.0).is_some()));
         Ok(ours.map(|name| change(&name.0, tables.item(&name.0).map(|it| &it.value))).collect())
     });
-    let are_all = since_place.is_err();
+    let are_all = since_cursor.is_err();
     // A scan of all rows must not hold up the log.
-    let changes = since_place.unwrap_or_else(|frozen: sbc_cluster::ItemRows| {
+    let changes = since_cursor.unwrap_or_else(|frozen: sbc_cluster::ItemRows| {
         let items = kinds.iter().flat_map(|kind| frozen.items(kind.prefix.as_bytes()));
         items.map(|(name, item)| change(name, Some(&item.value))).collect()
     });
-    RowNews { changes, are_all, written: Vec::new() }
+    RowUpdates { changes, are_all, written: Vec::new() }
 }
 
 fn elapsed_ms(began: Instant) -> u64 {
@@ -203,30 +205,30 @@ mod tests {
     use super::*;
     use crate::lone_member::LoneMember;
 
-    /// Writes, and returns all news up to the end of the write.
+    /// Writes, and returns all updates up to the end of the write.
     async fn write(
         feed: &mut Feed,
         name: &str,
         value: Option<&'static str>,
         terms: Terms,
-    ) -> RowNews {
+    ) -> RowUpdates {
         feed.write(Write { name: name.to_owned(), value: value.map(Bytes::from), terms });
-        let mut all = RowNews::default();
+        let mut all = RowUpdates::default();
         while all.written.is_empty() {
             feed.changed().await;
-            let news = feed.news();
-            all.changes.extend(news.changes);
-            all.written = news.written;
+            let updates = feed.updates();
+            all.changes.extend(updates.changes);
+            all.written = updates.written;
         }
         all
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_log_and_the_memory_give_the_same_news() {
+    async fn the_log_and_the_memory_give_the_same_updates() {
         let member = LoneMember::start().await;
         for cluster in [Some(member.handle.clone()), None] {
             let feed = &mut Feed::new(cluster, &[&QUEUE_AGENTS]);
-            assert_eq!(feed.news(), RowNews { are_all: true, ..RowNews::default() });
+            assert_eq!(feed.updates(), RowUpdates { are_all: true, ..RowUpdates::default() });
             let name = "queue/agent/a";
             let change = |value: Option<&'static str>| (name.to_owned(), value.map(Bytes::from));
             for (value, terms, is_applied) in [
@@ -237,13 +239,13 @@ mod tests {
             ] {
                 let changes = Vec::from_iter(is_applied.then(|| change(value)));
                 let written = vec![(name.to_owned(), is_applied)];
-                let wanted = RowNews { changes, are_all: false, written };
+                let wanted = RowUpdates { changes, are_all: false, written };
                 assert_eq!(write(feed, name, value, terms).await, wanted);
             }
             feed.rewind();
             let all =
-                RowNews { changes: vec![change(Some("3"))], are_all: true, written: Vec::new() };
-            assert_eq!(feed.news(), all);
+                RowUpdates { changes: vec![change(Some("3"))], are_all: true, written: Vec::new() };
+            assert_eq!(feed.updates(), all);
         }
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sbc_cluster::{Event, Handle, NodeId, Table, Tables};
 use sbc_contract::elsewhere::Elsewhere;
 
-/// The place of a floating address.
+/// The location of a floating address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     Here,
@@ -19,12 +19,12 @@ pub enum Holder {
 }
 
 /// The holder of each floating address.
-pub type Places = BTreeMap<IpAddr, Holder>;
+pub type AddressHolders = BTreeMap<IpAddr, Holder>;
 
 /// This node's view of the floating addresses.
 #[derive(Default)]
 pub struct Holders {
-    places: ArcSwap<Places>,
+    locations: ArcSwap<AddressHolders>,
     /// The addresses that this node has, and while it lacks a lease also those that it had with its last.
     last_own: Mutex<BTreeSet<IpAddr>>,
     /// The groups of other nodes, for the core.
@@ -34,7 +34,7 @@ pub struct Holders {
 impl Holders {
     /// The holder of an address; `None` if the address does not float.
     pub fn of(&self, ip: IpAddr) -> Option<Holder> {
-        self.places.load().get(&ip).copied()
+        self.locations.load().get(&ip).copied()
     }
 
     /// Whether this node had an address under its last lease.
@@ -66,15 +66,16 @@ impl Holders {
 
     fn look(&self, handle: &Handle) {
         let id = handle.id();
-        let (places, groups) =
-            handle.read(|tables| (places(tables, id), groups_of_others(tables, id)));
+        let (locations, groups) =
+            handle.read(|tables| (locations(tables, id), groups_of_others(tables, id)));
         let mut last_own = self.last_own.lock();
         if handle.lease_valid() {
             last_own.clear();
         }
-        last_own
-            .extend(places.iter().filter(|(_, place)| **place == Holder::Here).map(|(ip, _)| *ip));
-        self.places.store(Arc::new(places));
+        last_own.extend(
+            locations.iter().filter(|(_, location)| **location == Holder::Here).map(|(ip, _)| *ip),
+        );
+        self.locations.store(Arc::new(locations));
         let elsewhere = self.elsewhere.lock();
         elsewhere.set(groups.into_iter().collect());
         elsewhere.set_members(handle.read(|tables| {
@@ -89,14 +90,14 @@ fn member_ip(address: &str) -> Option<IpAddr> {
 }
 
 /// The holder of each floating address, as node `id` sees it.
-pub fn places(tables: &Tables, id: NodeId) -> Places {
-    let place = |holder: Option<NodeId>| match holder {
+pub fn locations(tables: &Tables, id: NodeId) -> AddressHolders {
+    let location = |holder: Option<NodeId>| match holder {
         Some(holder) if holder == id => Holder::Here,
         Some(holder) => Holder::Other(holder),
         None => Holder::Nobody,
     };
     let rows = tables.addresses();
-    rows.filter_map(|(address, row)| Some((address.parse().ok()?, place(row.holder)))).collect()
+    rows.filter_map(|(address, row)| Some((address.parse().ok()?, location(row.holder)))).collect()
 }
 
 fn groups_of_others(tables: &Tables, id: NodeId) -> BTreeSet<u32> {

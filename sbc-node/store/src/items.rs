@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sbc_cluster::{
-    ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables, VERSIONS,
+    ChangeCursor, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables, VERSIONS,
 };
 use sbc_table::{Row, Terms, Write, item_kinds};
 
@@ -238,11 +238,11 @@ impl ClusterItems {
     /// Reports changes for as long as the runtime lives.
     pub async fn follow(self) {
         let _sinks = SinkOwner(&self);
-        let mut place = ChangePlace::default();
+        let mut cursor = ChangeCursor::default();
         let mut writes = self.handle.writes();
         loop {
             let sinks = self.sinks().clone();
-            let has_more = !sinks.is_empty() && self.report(&mut place, &sinks);
+            let has_more = !sinks.is_empty() && self.report(&mut cursor, &sinks);
             tokio::time::sleep(TICK).await;
             if !has_more {
                 writes.next().await;
@@ -257,8 +257,8 @@ impl ClusterItems {
     }
 
     /// Returns whether changes may be left.
-    fn report(&self, place: &mut ChangePlace, sinks: &[(&'static [u8], Sink)]) -> bool {
-        let Some(names) = self.handle.read(|tables| tables.items_since(place, PER_TICK)) else {
+    fn report(&self, cursor: &mut ChangeCursor, sinks: &[(&'static [u8], Sink)]) -> bool {
+        let Some(names) = self.handle.read(|tables| tables.items_since(cursor, PER_TICK)) else {
             for (prefix, sink) in sinks {
                 sink(ItemChange::All(self.list(prefix)));
             }

@@ -1,4 +1,4 @@
-//! The place of a component's rows that outlast a restart: the cluster's log, or a file of a node alone.
+//! The location of a component's rows that outlast a restart: the cluster's log, or a file of a node alone.
 
 use std::path::PathBuf;
 

@@ -300,7 +300,7 @@ impl Link {
                     |shard: &usize| self.delivery.offer_now(*shard, Input::Pickup(message.clone()));
                 Ok(shards.clone().filter(offer).count() == shards.len())
             }
-            Body::CdrQuestion(question) => Ok(self.cdrs.question(from, question)),
+            Body::CdrQuestion(query) => Ok(self.cdrs.query(from, query)),
             Body::CdrAnswer(answer) => Ok(self.cdrs.answer(from, answer)),
             Body::ShareRecall(recall) => Ok(self.shares.try_send(recall_in(from, recall)).is_ok()),
             Body::ShareKept(kept) => Ok(self.shares.try_send(kept_in(from, kept)).is_ok()),

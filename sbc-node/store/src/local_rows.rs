@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use redb::{Database, ReadableTable as _, TableDefinition};
 use sbc_base::supervisor::SUPERVISOR;
-use sbc_table::{Memory, RowNews, Terms, Write};
+use sbc_table::{Memory, RowUpdates, Terms, Write};
 use tokio::sync::Notify;
 
 /// Each value with the time at which it expires.
@@ -29,17 +29,17 @@ const BATCH_MAX: usize = 1_024;
 /// A feed with more unread changes gets all rows in their place.
 const UNREAD_MAX: usize = 1_000_000;
 
-/// The way to the thread. Its queue is bounded by the open writes of the machines.
+/// The path to the thread. Its queue is bounded by the open writes of the machines.
 #[derive(Clone)]
 pub struct LocalRows {
     jobs: mpsc::Sender<Job>,
     fault: Arc<Mutex<Option<String>>>,
 }
 
-/// The news that wait for one feed.
+/// The updates that wait for one feed.
 #[derive(Default)]
 pub(crate) struct Mailbox {
-    pub(crate) news: Mutex<RowNews>,
+    pub(crate) updates: Mutex<RowUpdates>,
     pub(crate) wake: Notify,
 }
 
@@ -114,17 +114,17 @@ impl Keeper {
             self.file = None;
             self.memory = Memory::default();
         }
-        let news = result.unwrap_or_default();
+        let updates = result.unwrap_or_default();
         self.feeds.retain(|feed| feed.strong_count() > 0);
         for feed in self.feeds.iter().filter_map(Weak::upgrade) {
-            if news.are_all || feed.news.lock().changes.len() > UNREAD_MAX {
+            if updates.are_all || feed.updates.lock().changes.len() > UNREAD_MAX {
                 self.give_all(&feed);
-            } else if !news.changes.is_empty() {
-                feed.news.lock().changes.extend(news.changes.iter().cloned());
+            } else if !updates.changes.is_empty() {
+                feed.updates.lock().changes.extend(updates.changes.iter().cloned());
                 feed.wake.notify_one();
             }
         }
-        let mut results = news.written.into_iter();
+        let mut results = updates.written.into_iter();
         for (feed, write) in jobs {
             let Some(write) = write else {
                 self.feeds.retain(|known| known.as_ptr() != Arc::as_ptr(&feed));
@@ -133,33 +133,33 @@ impl Keeper {
                 continue;
             };
             let is_applied = results.next().is_some_and(|(_, is_applied)| is_applied);
-            feed.news.lock().written.push((write.name, is_applied));
+            feed.updates.lock().written.push((write.name, is_applied));
             feed.wake.notify_one();
         }
     }
 
     fn give_all(&self, feed: &Mailbox) {
         let all = self.memory.rows().map(|(name, value)| (name.to_owned(), Some(value.clone())));
-        let mut news = feed.news.lock();
-        news.changes = all.collect();
-        news.are_all = true;
+        let mut updates = feed.updates.lock();
+        updates.changes = all.collect();
+        updates.are_all = true;
         feed.wake.notify_one();
     }
 
     /// With `are_all`, the file has just been read.
-    fn apply(&mut self, writes: &[&Write]) -> Result<RowNews, redb::Error> {
+    fn apply(&mut self, writes: &[&Write]) -> Result<RowUpdates, redb::Error> {
         let is_new = self.open()?;
         let now_ms = self.clock.1.saturating_add(millis(self.clock.0.elapsed()));
         for write in writes {
             self.memory.write(now_ms, (*write).clone());
         }
-        let news = RowNews { are_all: is_new, ..self.memory.news(now_ms) };
-        let Some(file) = self.file.as_ref().filter(|_| !news.changes.is_empty()) else {
-            return Ok(news);
+        let updates = RowUpdates { are_all: is_new, ..self.memory.updates(now_ms) };
+        let Some(file) = self.file.as_ref().filter(|_| !updates.changes.is_empty()) else {
+            return Ok(updates);
         };
         let commit = file.begin_write()?;
         let mut rows = commit.open_table(ROWS)?;
-        for (name, _) in &news.changes {
+        for (name, _) in &updates.changes {
             match self.memory.row(name) {
                 Some((value, until_ms)) => {
                     drop(rows.insert(name.as_str(), (until_ms, &value[..]))?)
@@ -170,7 +170,7 @@ impl Keeper {
         drop(rows);
         commit.open_table(CLOCK)?.insert((), now_ms)?;
         commit.commit()?;
-        Ok(news)
+        Ok(updates)
     }
 
     /// Reads the file, unless it is open. Returns whether it has.
@@ -192,7 +192,7 @@ impl Keeper {
             self.memory.write(now_ms, Write { name, value, terms: Terms::Always { lifetime } });
         }
         commit.commit()?;
-        self.memory.news(now_ms);
+        self.memory.updates(now_ms);
         self.clock = (Instant::now(), now_ms);
         self.file = Some(file);
         Ok(true)
@@ -226,8 +226,8 @@ mod tests {
         Some(Write { name: name.to_owned(), value: Some("v".into()), terms })
     }
 
-    fn take(feed: &Mailbox) -> RowNews {
-        std::mem::take(&mut *feed.news.lock())
+    fn take(feed: &Mailbox) -> RowUpdates {
+        std::mem::take(&mut *feed.updates.lock())
     }
 
     #[test]
@@ -241,8 +241,8 @@ mod tests {
         let writes = [put("a", None), put("b", Some(600)), put("c", None), gone];
         first.work(writes.map(|write| (Arc::clone(&one), write)).into());
         assert!(take(&one).written.iter().map(|(_, is_applied)| *is_applied).eq([true; 4]));
-        let news = take(&other);
-        assert_eq!((news.changes.len(), news.written.len()), (4, 0));
+        let updates = take(&other);
+        assert_eq!((updates.changes.len(), updates.written.len()), (4, 0));
         drop(first);
 
         let mut second = keeper(&path);

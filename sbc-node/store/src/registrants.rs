@@ -62,7 +62,7 @@ type Name = (Arc<str>, Arc<str>);
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Map {
     /// The node that registers each name; names without a node are absent.
-    heirs: BTreeMap<Name, NodeId>,
+    successors: BTreeMap<Name, NodeId>,
     /// The names at an address that this node cannot use yet.
     unreachable: BTreeSet<Name>,
 }
@@ -140,9 +140,11 @@ impl Registrants {
                 // Without a lease, another node may have taken over.
                 false => Vec::new(),
                 true => map
-                    .heirs
+                    .successors
                     .iter()
-                    .filter(|(name, heir)| **heir == own && !map.unreachable.contains(*name))
+                    .filter(|(name, successor)| {
+                        **successor == own && !map.unreachable.contains(*name)
+                    })
                     .map(|(name, _)| name.clone())
                     .collect(),
             };
@@ -153,7 +155,7 @@ impl Registrants {
                 }
                 continue;
             }
-            let withdraw = self.handle.lease_valid() && map.heirs.is_empty();
+            let withdraw = self.handle.lease_valid() && map.successors.is_empty();
             let all = mine.iter().map(|name| self.duty(name)).collect();
             self.delivery.deliver(PROBING_SHARD, Input::Duties(Duties { all, withdraw }));
             assigned = Some(mine);
@@ -194,7 +196,7 @@ impl Registrants {
             for trunk in table.trunks() {
                 for (config, _) in trunk.registrations() {
                     let name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));
-                    let heir = match floating(tables, &interfaces, trunk) {
+                    let successor = match floating(tables, &interfaces, trunk) {
                         None => ranked(&name, &up),
                         Some((ip, row)) => {
                             let is_delivered =
@@ -206,7 +208,7 @@ impl Registrants {
                             row.holder.filter(|holder| self.has_cloud || row.is_held_by(*holder))
                         }
                     };
-                    map.heirs.extend(heir.map(|heir| (name, heir)));
+                    map.successors.extend(successor.map(|successor| (name, successor)));
                 }
             }
             map
@@ -272,10 +274,10 @@ mod tests {
         let (all, left) = ([NodeId(1), NodeId(2), NodeId(3)], [NodeId(1), NodeId(3)]);
         let mut each = [0; 3];
         for name in &names {
-            let heir = ranked(name, &all).unwrap();
-            each[usize::try_from(heir.0).unwrap() - 1] += 1;
-            if heir != NodeId(2) {
-                assert_eq!(ranked(name, &left), Some(heir));
+            let successor = ranked(name, &all).unwrap();
+            each[usize::try_from(successor.0).unwrap() - 1] += 1;
+            if successor != NodeId(2) {
+                assert_eq!(ranked(name, &left), Some(successor));
             }
         }
         assert!(each.iter().all(|n| (40..200).contains(n)), "{each:?}");

@@ -435,7 +435,7 @@ pub(crate) mod tests {
     }
 
     /// Any call with an SRTP key in one of its SDPs and messages, and nowhere else.
-    fn with_key(place: usize) -> (ReplicatedCall, &'static [u8]) {
+    fn with_key(position: usize) -> (ReplicatedCall, &'static [u8]) {
         const KEY: &[u8] = b"WVNfX19zZW1jdGwgKCkgewkyMjA7fQp9CnVubGVz";
         let mut runner = proptest::test_runner::TestRunner::deterministic();
         let generated = (call(), early(), attempt(), fork()).new_tree(&mut runner);
@@ -446,7 +446,7 @@ pub(crate) mod tests {
         let sdp = [b"v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:", KEY, b"\r\n"].concat();
         let sdp = Bytes::from(sdp);
         let attempt = &mut early.attempts[0];
-        match place {
+        match position {
             0 => call.a.sdp_local = Some(sdp),
             1 => call.b.sdp_remote = Some(sdp),
             2 => early.invite = sdp,
@@ -455,23 +455,23 @@ pub(crate) mod tests {
             5 => attempt.leg.sdp_local = Some(sdp),
             _ => attempt.forks[0].leg.sdp_remote = Some(sdp),
         }
-        call.early = (place > 1).then(|| Box::new(early));
+        call.early = (position > 1).then(|| Box::new(early));
         (call, KEY)
     }
 
     #[test]
     fn a_record_shows_no_srtp_keys_to_the_disk() {
         let contains = |bytes: &[u8], key| memchr::memmem::find(bytes, key).is_some();
-        for place in 0..7 {
-            let (call, key) = with_key(place);
+        for position in 0..7 {
+            let (call, key) = with_key(position);
             let bytes = write(&NODE, &call);
-            assert!(!contains(&bytes, key), "place {place}");
+            assert!(!contains(&bytes, key), "place {position}");
             assert_eq!(read(&NODE, &bytes), Ok(call.clone()));
             // The former release can read this one.
             let plain = encode(&call, |_, _| None);
             assert!(contains(&plain, key));
             let version = wire::Call::decode(plain.clone()).expect("a record").version;
-            assert_eq!(version, if place > 1 { VERSION_EARLY } else { VERSION });
+            assert_eq!(version, if position > 1 { VERSION_EARLY } else { VERSION });
             assert_eq!(read(&NODE, &plain), Ok(call));
         }
     }

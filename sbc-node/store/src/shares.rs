@@ -13,7 +13,7 @@ use sbc_contract as contract;
 use sbc_contract::guard::Guard;
 use sbc_contract::routing::Table;
 use sbc_contract::shares::{
-    Holdings, Input, Log, Message, Output, Requester, Reservation, Shares, Standing, TICK,
+    Holdings, Input, Log, Message, Output, Requester, Reservation, ShareMembership, Shares, TICK,
 };
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
@@ -84,7 +84,7 @@ impl ShareKeeper {
             tokio::select! {
                 biased;
                 _ = tick.tick(), if !is_idle => batch.push(Input::Tick),
-                // Each change of the standing comes with an event.
+                // Each change of the membership comes with an event.
                 Some(_) = events.next() => {}
                 Some(result) = writes.next() => batch.push(result),
                 Some(input) = inputs.recv() => batch.push(input),
@@ -98,8 +98,8 @@ impl ShareKeeper {
             for input in batch.drain(..) {
                 shares.handle(now, input, &table, &self);
             }
-            let standing = self.standing();
-            shares.work(now, standing, &table, &self);
+            let membership = self.membership();
+            shares.work(now, membership, &table, &self);
             while let Some(output) = shares.poll() {
                 self.carry_out(output, &mut writes);
             }
@@ -107,17 +107,17 @@ impl ShareKeeper {
             deadline = shares.deadline(now, &table).map(Instant::from_std);
             // Without a quorum the last known number stays, so the rates stay divided.
             if let Some(guard) = &self.guard {
-                guard.set_nodes(standing.nodes);
+                guard.set_nodes(membership.nodes);
             }
         }
     }
 
-    fn standing(&self) -> Standing {
+    fn membership(&self) -> ShareMembership {
         let has_lease = self.handle.lease_valid();
         self.handle.read(|tables| {
             let live = tables.nodes().filter(|(_, node)| node.state.is_live()).count();
             let own = tables.node(self.handle.id());
-            Standing {
+            ShareMembership {
                 has_lease,
                 is_draining: own.is_some_and(|node| node.state != NodeState::Up),
                 epoch: own.map_or(0, |node| node.epoch),

@@ -20,7 +20,7 @@ use sbc_edge::transport::remote_flow;
 
 use crate::bans::ClusterBans;
 use crate::binding::{self, Names, aor_key};
-use crate::holders::{self, Holder, Places};
+use crate::holders::{self, AddressHolders, Holder};
 use crate::row_clock::RowClock;
 
 /// The number of inputs that may wait for full shard queues while everything is read again.
@@ -45,12 +45,12 @@ pub struct TableFollower {
     pub stats: Arc<FollowerStats>,
 }
 
-/// The live nodes and the places of the addresses. They decide how contacts of other nodes are
+/// The live nodes and the locations of the addresses. They decide how contacts of other nodes are
 /// reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LiveNodes {
     nodes: BTreeSet<NodeId>,
-    places: Places,
+    locations: AddressHolders,
 }
 
 /// The users that are given to the shards.
@@ -64,14 +64,14 @@ enum UserScope {
 impl LiveNodes {
     fn of(tables: &Tables, own: NodeId) -> LiveNodes {
         let nodes = tables.nodes().filter(|(_, n)| n.state.is_live()).map(|(id, _)| id).collect();
-        LiveNodes { nodes, places: holders::places(tables, own) }
+        LiveNodes { nodes, locations: holders::locations(tables, own) }
     }
 
     /// The holder of the floating address at which a phone registered; `None` if that address does
     /// not float. A listener on all addresses serves the first floating one.
     fn holder(&self, local: IpAddr) -> Option<Holder> {
-        let first = || self.places.values().next();
-        let at = if local.is_unspecified() { first() } else { self.places.get(&local) };
+        let first = || self.locations.values().next();
+        let at = if local.is_unspecified() { first() } else { self.locations.get(&local) };
         at.copied()
     }
 }
@@ -164,8 +164,8 @@ impl TableFollower {
         self.everything(live, UserScope::All).await;
         for shard in 0..self.delivery.shards() {
             let mut from = Some(0);
-            while let Some(place) = from {
-                let Some((next, users)) = self.delivery.users(shard, place).await else { break };
+            while let Some(cursor) = from {
+                let Some((next, users)) = self.delivery.users(shard, cursor).await else { break };
                 from = next;
                 for aor in users {
                     let key = aor_key(&aor);
@@ -240,7 +240,7 @@ impl TableFollower {
                     let keeper = if live.nodes.contains(&owner) {
                         owner == self.handle.id()
                     } else {
-                        self.is_heir(key, record.local.ip(), live)
+                        self.is_successor(key, record.local.ip(), live)
                     };
                     bindings.push(ReplicatedBinding { record, ours, keeper });
                 }
@@ -277,15 +277,15 @@ impl TableFollower {
         row.writer() == (self.handle.id(), self.handle.boot())
     }
 
-    /// Whether this node inherits a contact of a node that is gone. The heir is the holder of the
+    /// Whether this node inherits a contact of a node that is gone. The successor is the holder of the
     /// address at which the contact registered, or else a live node chosen by the hash of the
     /// user's name.
-    fn is_heir(&self, key: AorKey, local: IpAddr, live: &LiveNodes) -> bool {
+    fn is_successor(&self, key: AorKey, local: IpAddr, live: &LiveNodes) -> bool {
         if let Some(holder) = live.holder(local) {
             return holder == Holder::Here;
         }
         let at = u128::from_be_bytes(key.0) % u128::try_from(live.nodes.len().max(1)).unwrap_or(1);
-        let heir = live.nodes.iter().nth(usize::try_from(at).unwrap_or(0));
-        heir == Some(&self.handle.id())
+        let successor = live.nodes.iter().nth(usize::try_from(at).unwrap_or(0));
+        successor == Some(&self.handle.id())
     }
 }

@@ -59,7 +59,7 @@ impl Live {
 
     /// The node that inherits a user from a node that is gone: the one to which the user's phones
     /// now send, or a live one chosen by the user's name.
-    fn heir(&self, aor: &str) -> Option<NodeId> {
+    fn successor(&self, aor: &str) -> Option<NodeId> {
         let nodes = if self.holders.is_empty() { &self.nodes } else { &self.holders };
         let count = u128::try_from(nodes.len()).ok().filter(|count| *count > 0)?;
         let at = u128::from_be_bytes(aor_key(aor).0) % count;
@@ -201,19 +201,19 @@ impl UserFollower {
             }
             return;
         }
-        // An earlier run of this node is gone as well, and so is the writer of a row that an heir has deleted.
+        // An earlier run of this node is gone as well, and so is the writer of a row that a successor has deleted.
         let gone = writer == own.0 || !live.nodes.contains(&writer) || present.is_none();
         if scope == Scope::OfGone && !gone {
             return;
         }
-        // The heir may have deleted the calls of a dead node already. The shards here still show them.
+        // The successor may have deleted the calls of a dead node already. The shards here still show them.
         let are_stale_calls = gone && matches!(decoded.row.value, Value::Calls(_));
         if present.is_none() && !are_stale_calls {
             return;
         }
         let aor = Arc::clone(&decoded.row.aor);
-        let heir = writer == own.0 || live.heir(&aor) == Some(own.0);
-        if are_stale_calls && heir && present.is_some() {
+        let successor = writer == own.0 || live.successor(&aor) == Some(own.0);
+        if are_stale_calls && successor && present.is_some() {
             // No other node deletes this row. The shards keep its calls for a moment.
             self.items.delete(&name.0);
         }
@@ -225,7 +225,8 @@ impl UserFollower {
                 shown.insert(name.clone(), value.into());
             }
         }
-        let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };
+        let written =
+            Written { row: decoded.row, node: decoded.node, orphan: gone && successor, gone };
         self.deliver(&aor, PresenceUpdate::Written(Box::new(written)));
     }
 
@@ -254,7 +255,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("a commit");
     }
 
-    /// The heir of a dead node deletes its row, and so does a node that has restarted at once.
+    /// The successor of a dead node deletes its row, and so does a node that has restarted at once.
     #[tokio::test(flavor = "multi_thread")]
     async fn calls_end_with_their_row_although_their_node_still_counts_as_up() {
         let member = LoneMember::start().await;
@@ -309,11 +310,11 @@ mod tests {
     fn one_live_node_looks_after_each_user() {
         let nodes = |ids: &[u64]| ids.iter().map(|id| NodeId(*id)).collect::<BTreeSet<_>>();
         let live = Live { nodes: nodes(&[1, 3]), holders: nodes(&[]) };
-        let heirs: BTreeSet<_> =
-            (0..20).filter_map(|n| live.heir(&format!("user{n}@example.com"))).collect();
-        assert_eq!(heirs, nodes(&[1, 3]));
+        let successors: BTreeSet<_> =
+            (0..20).filter_map(|n| live.successor(&format!("user{n}@example.com"))).collect();
+        assert_eq!(successors, nodes(&[1, 3]));
         let live = Live { holders: nodes(&[3]), ..live };
-        assert_eq!(live.heir("user1@example.com"), Some(NodeId(3)));
-        assert_eq!(Live::default().heir("user1@example.com"), None);
+        assert_eq!(live.successor("user1@example.com"), Some(NodeId(3)));
+        assert_eq!(Live::default().successor("user1@example.com"), None);
     }
 }

@@ -135,7 +135,7 @@ pub fn decode(value: &[u8], names: &Names, clock: RowClock) -> Result<Decoded, R
 
 /// A watcher has no table of fields, because its interface is stored by a name from `names`.
 fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
-    let Flow { interface, transport, local, remote, conn } = held.way.flow;
+    let Flow { interface, transport, local, remote, conn } = held.route.flow;
     let dialog = wire::Leg {
         interface: names.name(interface),
         user: held.subscriber.to_wire(),
@@ -149,7 +149,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
         local: local.to_wire(),
         remote: remote.to_wire(),
         conn: conn.to_wire(),
-        natted: held.way.natted,
+        natted: held.route.natted,
         version: held.version,
         lifetime_s: held.lifetime_s,
         password_id: held.password.to_wire(),
@@ -177,7 +177,7 @@ fn watcher_in(
         dialog: Stored::take_from(&mut leg, "dialog")?,
         subscriber: Stored::take_from(&mut leg.user, "subscriber")?,
         password: Stored::take_from(&mut state.password_id, "password")?,
-        way: WatcherRoute { flow, natted: state.natted },
+        route: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         lifetime_s: state.lifetime_s,
         seized_index: Stored::take_from(&mut state.seized_index, "index")?,
@@ -271,7 +271,7 @@ mod tests {
                 routes: vec!["<sip:p;lr>".into()],
                 secure: false,
             },
-            way: WatcherRoute {
+            route: WatcherRoute {
                 flow: Flow {
                     interface: InterfaceId(1),
                     transport: Transport::Tcp,

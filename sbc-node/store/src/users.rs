@@ -22,10 +22,10 @@ pub const SETTINGS: &[u8] = item_kinds::SETTINGS.prefix.as_bytes();
 pub const OWNERS: &[u8] = item_kinds::OWNERS.prefix.as_bytes();
 /// The names of stored messages and of MWI begin with this (`user_rows.rs`).
 pub const MESSAGES: &[u8] = item_kinds::MESSAGES.prefix.as_bytes();
-/// The names of XCAP documents begin with this, and go on with a folder and the address of record.
+/// The names of XCAP documents begin with this, and go on with a key prefix and the address of record.
 pub const DOCUMENTS: &[u8] = item_kinds::XCAP_DOCUMENTS.prefix.as_bytes();
-/// The folders of presence rules, of resource lists and of RLS services.
-pub const DOCUMENT_FOLDERS: [&str; 3] = ["r/", "l/", "s/"];
+/// The key prefixes of presence rules, of resource lists and of RLS services.
+pub const DOCUMENT_PREFIXES: [&str; 3] = ["r/", "l/", "s/"];
 
 /// The user to whom the settings and stored messages of an address belong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,8 +55,9 @@ pub fn owner_in(value: &[u8]) -> Option<Owner> {
 
 /// The address of record that an item below `OWNERS`, `SETTINGS`, `DOCUMENTS` or `MESSAGES` is about.
 pub fn address_of(name: &[u8], value: &[u8]) -> Option<Box<str>> {
-    let in_folder = |folder: &&str| name.strip_prefix(DOCUMENTS)?.strip_prefix(folder.as_bytes());
-    let of_document = DOCUMENT_FOLDERS.iter().find_map(in_folder);
+    let with_prefix =
+        |key_prefix: &&str| name.strip_prefix(DOCUMENTS)?.strip_prefix(key_prefix.as_bytes());
+    let of_document = DOCUMENT_PREFIXES.iter().find_map(with_prefix);
     match name.strip_prefix(OWNERS).or(name.strip_prefix(SETTINGS)).or(of_document) {
         Some(aor) => Some(String::from_utf8_lossy(aor).into()),
         None => Some(wire::UserRow::decode(value).ok()?.aor.into()),
@@ -65,7 +66,7 @@ pub fn address_of(name: &[u8], value: &[u8]) -> Option<Box<str>> {
 
 /// The names that the XCAP documents of an address have.
 pub fn document_names(aor: &str) -> [String; 3] {
-    DOCUMENT_FOLDERS.map(|folder| item_kinds::XCAP_DOCUMENTS.name(&[folder, aor].concat()))
+    DOCUMENT_PREFIXES.map(|key_prefix| item_kinds::XCAP_DOCUMENTS.name(&[key_prefix, aor].concat()))
 }
 
 /// The name of a user's item.

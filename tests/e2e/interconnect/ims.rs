@@ -127,7 +127,7 @@ fn phones_register_call_and_are_deregistered_by_an_s_cscf_through_a_kill() {
     alice.phone.expect(403, (&mut alice.phone.dialog(&bob.tel, &bob.tel), "MESSAGE"), "", "");
     let mut call = alice.call(&bob);
 
-    let heir = kill_holder(&mut three);
+    let successor = kill_holder(&mut three);
     alice.phone.expect(200, (&mut call, "BYE"), "", "");
     bob.phone.last_has(("BYE", ""), "BYE");
     // Neither phone has registered with this node.
@@ -141,7 +141,7 @@ fn phones_register_call_and_are_deregistered_by_an_s_cscf_through_a_kill() {
     hss.signal(Signal::SIGUSR1);
     alice.phone.last_has(REG, "state=\"terminated\"");
     let is_listed = |handset: &Handset| {
-        three.node(heir).ctl("registrations list").to_string().contains(&handset.imsi)
+        three.node(successor).ctl("registrations list").to_string().contains(&handset.imsi)
     };
     wait_for("the binding to end", LONG, || (!is_listed(&alice)).then_some(()));
     let refused =

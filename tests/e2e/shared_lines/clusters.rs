@@ -121,8 +121,8 @@ fn a_held_call_is_taken_at_the_other_phone_after_its_node_was_killed() {
     office.shows(&["1 held", "2 seized"]);
 
     three.kill(first);
-    let heir = three.survivor(first);
-    three.wait_carried(&[heir], 1);
+    let successor = three.survivor(first);
+    three.wait_carried(&[successor], 1);
     // The phone never ends its seizure.
     office.shows(&["1 held"]);
     office.forget_messages();
@@ -141,5 +141,5 @@ fn a_held_call_is_taken_at_the_other_phone_after_its_node_was_killed() {
     office.succeeds(OTHER, &mut call, "BYE", "");
     office.gets(BACK, "the BYE", |it| it.starts_with("BYE "));
     office.shows::<&str>(&[]);
-    assert_eq!(three.node(heir).sum("sbc_appearances"), 0.0);
+    assert_eq!(three.node(successor).sum("sbc_appearances"), 0.0);
 }

@@ -1,10 +1,10 @@
-//! All that the phones and the centre have seen of each text, and the checks of it.
+//! All that the phones and the SMSC have seen of each text, and the checks of it.
 //!
 //! A text has a number, with which each of its parts begins. It may arrive twice after a harsh fault, as the manual says.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sbc_contract::{Cdr, TextFate};
+use sbc_contract::{Cdr, DeliveryStatus};
 
 /// A situation that some run must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +61,7 @@ impl Mark {
 pub(super) enum Weather {
     #[default]
     Calm,
-    /// Nodes stop in good order, and centres are slow or fail.
+    /// Nodes stop in good order, and SMSCs are slow or fail.
     Gentle,
     Harsh,
 }
@@ -69,7 +69,7 @@ pub(super) enum Weather {
 /// The octets of a part of a long text.
 const PART_BYTES: usize = 153;
 
-/// The centre's treatment of a text.
+/// The SMSC's treatment of a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Fate {
     #[default]
@@ -80,23 +80,23 @@ pub(super) enum Fate {
     Refused,
 }
 
-/// A text from a phone to the centre.
+/// A text from a phone to the SMSC.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Sent {
     pub(super) parts: usize,
     pub(super) fate: Fate,
     pub(super) is_accepted: bool,
-    /// The numbers of the parts in the order in which the centre has taken them.
+    /// The numbers of the parts in the order in which the SMSC has taken them.
     pub(super) taken: Vec<usize>,
     /// The first words of each report.
     reports: Vec<String>,
     /// The fate and the parts to bill of each record, except those of receipts.
-    records: Vec<(TextFate, usize)>,
+    records: Vec<(DeliveryStatus, usize)>,
     pub(super) paid: usize,
     pub(super) refunded: usize,
 }
 
-/// A text from the centre to a phone.
+/// A text from the SMSC to a phone.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Came {
     pub(super) parts: usize,
@@ -113,7 +113,7 @@ pub(super) struct Ledger {
     pub(super) may_expire: bool,
     pub(super) sent: Vec<Sent>,
     pub(super) came: Vec<Came>,
-    /// The highest number of a text that the centre has begun to take, for each centre and recipient.
+    /// The highest number of a text that the SMSC has begun to take, for each SMSC and recipient.
     newest: BTreeMap<(usize, usize), usize>,
     pub(super) marks: BTreeMap<Mark, u64>,
     pub(super) violations: Vec<String>,
@@ -159,10 +159,10 @@ impl Ledger {
         self.violations.push(text);
     }
 
-    /// The centre has taken a part. Without faults, the texts for one recipient keep their order.
-    pub(super) fn take(&mut self, centre: usize, text: usize, number: usize) {
+    /// The SMSC has taken a part. Without faults, the texts for one recipient keep their order.
+    pub(super) fn take(&mut self, smsc: usize, text: usize, number: usize) {
         self.sent[text].taken.push(number);
-        let newest = self.newest.insert((centre, recipient_of(text)), text);
+        let newest = self.newest.insert((smsc, recipient_of(text)), text);
         if self.weather == Weather::Calm && newest > Some(text) {
             self.violation(format!("text {text} was overtaken"));
         }
@@ -171,7 +171,7 @@ impl Ledger {
     pub(super) fn record(&mut self, cdr: &Cdr) {
         let sms = cdr.billing.sms.as_ref().expect("the record of a text");
         if let (Ok(text), None) = (cdr.a.call_id.parse::<usize>(), sms.receipt_of) {
-            self.sent[text].records.push((sms.fate, sms.parts as usize));
+            self.sent[text].records.push((sms.delivery_status, sms.parts as usize));
         }
     }
 
@@ -187,19 +187,19 @@ impl Ledger {
         }
     }
 
-    /// The harms that a text to a centre has met.
+    /// The harms that a text to an SMSC has met.
     fn harms_of(&self, sent: &Sent) -> Vec<&'static str> {
         let is_harsh = self.weather == Weather::Harsh;
         let taken = BTreeSet::from_iter(&sent.taken).len();
         let due = sent.parts - usize::from(sent.fate == Fate::Refused);
         let has_report = |words: &str| sent.reports.iter().any(|it| it == words);
         let has_record = |fate| sent.records.iter().any(|(it, _)| *it == fate);
-        let is_unconfirmed = has_report("Not confirmed") || has_record(TextFate::Unconfirmed);
-        let has_expired = has_record(TextFate::Expired);
+        let is_unconfirmed = has_report("Not confirmed") || has_record(DeliveryStatus::Unconfirmed);
+        let has_expired = has_record(DeliveryStatus::Expired);
         let is_given_up =
             has_report("Not confirmed") || (has_expired && has_report("Not delivered"));
         let has_arrived = sent.fate == Fate::Delivered && taken == sent.parts;
-        // A lost response hides that the centre has taken a part, which may then expire.
+        // A lost response hides that the SMSC has taken a part, which may then expire.
         let is_false = (has_report("Delivered") && !has_arrived)
             || (has_report("Not delivered") && has_arrived && !(is_harsh && has_expired));
         let arrived = taken - usize::from(sent.fate == Fate::Undeliverable && taken == sent.parts);
@@ -240,8 +240,8 @@ impl Ledger {
             marks.extend(sent.reports.first().map(|_| Mark::Reported));
             marks.extend((sent.refunded > 0).then_some(Mark::Refunded));
             for (fate, _) in &sent.records {
-                marks.extend((*fate == TextFate::Unconfirmed).then_some(Mark::Unconfirmed));
-                marks.extend((*fate == TextFate::Expired).then_some(Mark::Expired));
+                marks.extend((*fate == DeliveryStatus::Unconfirmed).then_some(Mark::Unconfirmed));
+                marks.extend((*fate == DeliveryStatus::Expired).then_some(Mark::Expired));
             }
         }
         for (text, came) in self.came.iter().enumerate() {

@@ -1,12 +1,12 @@
-//! Texts through the gateways of one or several nodes to one or two message centres and back, under faults.
+//! Texts through the gateways of one or several nodes to one or two SMSCs and back, under faults.
 //!
 //! Only the gateways (`sbc-sms`) and the rules for writes (`sbc-table`) are the shipped code, so that a seed takes
 //! milliseconds. `world.rs` stands in for the log, the leases, the connections and the phones, `centre.rs` for the
-//! centres. `plan.rs` draws a run from its seed, and `ledger.rs` has the checks.
+//! SMSCs. `plan.rs` draws a run from its seed, and `ledger.rs` has the checks.
 
-mod centre;
 mod ledger;
 mod plan;
+mod smsc;
 mod world;
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_config::interconnect::{BindMode, CentreConfig, Receipts};
+use sbc_config::interconnect::{BindMode, Receipts, SmscConfig};
 
 use super::ledger::{Came, Fate, Ledger, Sent, Weather};
 use crate::clock::{Dice, ms};
@@ -20,7 +20,7 @@ pub(super) enum Bug {
 pub(super) enum Fault {
     Kill,
     KillAll,
-    /// From the other nodes, but not from the centre.
+    /// From the other nodes, but not from the SMSC.
     Cut,
     Stall,
     LostConnection,
@@ -46,7 +46,7 @@ pub(super) enum Act {
 pub(super) struct Plan {
     /// One stands for a node without a cluster.
     pub(super) machines: usize,
-    pub(super) centres: Vec<CentreConfig>,
+    pub(super) smscs: Vec<SmscConfig>,
     pub(super) acts: Vec<(Duration, Act)>,
     pub(super) ledger: Ledger,
 }
@@ -55,23 +55,19 @@ impl Plan {
     /// The planted bugs show only on a node that is cut off.
     pub(super) fn draw(dice: &mut Dice, bug: Option<Bug>) -> Plan {
         let machines = if bug.is_some() { 3 } else { dice.pick(&[1, 2, 3, 3, 4]) };
-        let centres = if bug.is_some() { 1 } else { dice.pick(&[1, 2]) };
+        let smscs = if bug.is_some() { 1 } else { dice.pick(&[1, 2]) };
         let validity = dice.percent(20).then(|| dice.pick(&[ms(1_500), ms(20_000)]));
-        let centres = (1..=centres).map(|number| CentreConfig {
+        let smscs = (1..=smscs).map(|number| SmscConfig {
             peer: ([127, 128, 0, number], 5060).into(),
             receipts: Receipts::All,
             bind: dice.pick(&[BindMode::Transceiver, BindMode::Transceiver, BindMode::Separate]),
             window: dice.pick(&[1, 8, 8]),
             spacing: dice.pick(&[ms(0), ms(0), ms(200)]),
             validity,
-            ..CentreConfig::new(&format!("sms{number}"), ("centre".to_owned(), 2775))
+            ..SmscConfig::new(&format!("sms{number}"), ("centre".to_owned(), 2775))
         });
-        let mut plan = Plan {
-            machines,
-            centres: centres.collect(),
-            acts: Vec::new(),
-            ledger: Ledger::default(),
-        };
+        let mut plan =
+            Plan { machines, smscs: smscs.collect(), acts: Vec::new(), ledger: Ledger::default() };
         plan.ledger.may_expire = validity.is_some();
         plan.add_texts(dice);
         plan.add_faults(dice, bug);

@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::consult::Payer;
 use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_contract::sip::{self, Limits, parse};
-use sbc_contract::{RETURN_PATH_HEADER, TEXT_SENDER_HEADER, TextSender, TextWay, WallClock};
+use sbc_contract::{RETURN_PATH_HEADER, SmscTarget, TEXT_SENDER_HEADER, TextSender, WallClock};
 use sbc_runtime::text_credit::TextDebit;
-use sbc_sms::{Gateway, Input, Line, Origin, Output, Standing};
+use sbc_sms::{Gateway, Input, Line, NodeMembership, Origin, Output};
 use sbc_store::feed::WRITE_WITHIN;
-use sbc_store::table::{Memory, RowNews, Write};
+use sbc_store::table::{Memory, RowUpdates, Write};
 
-use super::centre::{self, Centre};
 use super::ledger::{Ledger, Mark, body_of, recipient_of};
 use super::plan::{Act, Bug, Fault, Plan};
+use super::smsc::{self, Smsc};
 use crate::clock::{Dice, ms};
 
 const LEASE: Duration = ms(600);
@@ -47,11 +47,11 @@ enum Event {
     SlowResponse(u64, Bytes),
 }
 
-/// The gateway of one machine to one centre. The faults of a machine strike all its gateways.
+/// The gateway of one machine to one SMSC. The faults of a machine strike all its gateways.
 #[derive(Default)]
 struct Node {
     machine: usize,
-    centre: usize,
+    smsc: usize,
     gateway: Option<Gateway>,
     run: u64,
     inputs: Vec<Input>,
@@ -74,12 +74,12 @@ struct Node {
     clock_error_ms: u64,
 }
 
-/// A connection, until the centre has noticed its end.
+/// A connection, until the SMSC has noticed its end.
 struct Connection {
-    centre: usize,
+    smsc: usize,
     line: Line,
     is_dead: bool,
-    /// The last arrivals at the node and at the centre. Later bytes do not overtake them.
+    /// The last arrivals at the node and at the SMSC. Later bytes do not overtake them.
     arrivals: [Duration; 2],
 }
 
@@ -88,7 +88,7 @@ pub(super) struct World {
     bug: Option<Bug>,
     tells_story: bool,
     is_alone: bool,
-    configs: Vec<CentreConfig>,
+    configs: Vec<SmscConfig>,
     origin: Instant,
     now: Duration,
     events: BTreeMap<(Duration, u64), Event>,
@@ -97,8 +97,8 @@ pub(super) struct World {
     rows: Memory,
     log: Vec<(String, Option<Bytes>)>,
     connections: BTreeMap<u64, Connection>,
-    centres: Vec<Centre>,
-    /// By centre.
+    smscs: Vec<Smsc>,
+    /// By SMSC.
     last_holders: BTreeMap<usize, usize>,
     ledger: Ledger,
 }
@@ -120,16 +120,15 @@ fn is_put_of_holder(write: &Write) -> bool {
 impl World {
     pub(super) fn new(seed: u64, bug: Option<Bug>, tells_story: bool) -> World {
         let mut dice = Dice(seed);
-        let Plan { machines, centres, acts, ledger } = Plan::draw(&mut dice, bug);
-        let count = centres.len();
-        let node =
-            |index| Node { machine: index / count, centre: index % count, ..Node::default() };
+        let Plan { machines, smscs, acts, ledger } = Plan::draw(&mut dice, bug);
+        let count = smscs.len();
+        let node = |index| Node { machine: index / count, smsc: index % count, ..Node::default() };
         let mut world = World {
             dice,
             bug,
             tells_story,
             is_alone: machines == 1,
-            configs: centres,
+            configs: smscs,
             origin: Instant::now(),
             now: Duration::ZERO,
             events: BTreeMap::new(),
@@ -138,7 +137,7 @@ impl World {
             rows: Memory::default(),
             log: Vec::new(),
             connections: BTreeMap::new(),
-            centres: (0..count).map(Centre::new).collect(),
+            smscs: (0..count).map(Smsc::new).collect(),
             last_holders: BTreeMap::new(),
             ledger,
         };
@@ -167,14 +166,14 @@ impl World {
         self.ledger
     }
 
-    /// Rows that wait for a receipt may stay, as may the parts that the centre has repeated.
+    /// Rows that wait for a receipt may stay, as may the parts that the SMSC has repeated.
     fn is_at_rest(&self) -> bool {
         let waits = |name: &str| {
             ["sms/out/", "sms/in/", "sms/receipts/", "sms/unmatched/"]
                 .iter()
                 .any(|it| name.starts_with(it))
         };
-        self.centres.iter().all(|centre| centre.is_idle() && !centre.bound.is_empty())
+        self.smscs.iter().all(|smsc| smsc.is_idle() && !smsc.bound.is_empty())
             && self.events.values().all(|event| matches!(event, Event::Turn(_)))
             && !self.rows.rows().any(|(name, _)| waits(name))
     }
@@ -198,13 +197,13 @@ impl World {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Act(Act::Text(text)) => {
-                let machine = self.dice.index(self.nodes.len() / self.centres.len());
-                self.write(machine * self.centres.len(), text);
+                let machine = self.dice.index(self.nodes.len() / self.smscs.len());
+                self.write(machine * self.smscs.len(), text);
             }
             Event::Act(Act::TextOfMobile(text)) => {
-                let centre = self.dice.index(self.centres.len());
-                self.centres[centre].write(text, self.ledger.came[text].parts, &mut self.dice);
-                self.handle(Event::CentreSends(centre));
+                let smsc = self.dice.index(self.smscs.len());
+                self.smscs[smsc].write(text, self.ledger.came[text].parts, &mut self.dice);
+                self.handle(Event::CentreSends(smsc));
             }
             Event::Act(Act::Fault(fault)) => self.strike(fault),
             Event::Start(node) => self.start(node),
@@ -241,9 +240,9 @@ impl World {
             }
             Event::ToCentre(connection, Some(data)) => self.at_centre(connection, &data),
             Event::ToCentre(connection, None) => self.end_connection(connection),
-            Event::CentreSends(centre) => {
-                let data = self.centres[centre].due();
-                if let Some(connection) = self.centres[centre].bound.last().copied() {
+            Event::CentreSends(smsc) => {
+                let data = self.smscs[smsc].due();
+                if let Some(connection) = self.smscs[smsc].bound.last().copied() {
                     self.send_to_node(connection, data.into());
                 }
             }
@@ -254,11 +253,11 @@ impl World {
         }
     }
 
-    /// Plays the core, whose route has all centres in their order.
+    /// Plays the core, whose route has all SMSCs in their order.
     fn write(&mut self, node: usize, text: usize) {
         let (from, to) = ("+4930100".to_owned(), format!("+491510{}", recipient_of(text)));
-        let way = |centre: &CentreConfig| TextWay {
-            centre: centre.peer.ip().to_string(),
+        let target = |smsc: &SmscConfig| SmscTarget {
+            smsc: smsc.peer.ip().to_string(),
             from: from.clone(),
             to: to.clone(),
         };
@@ -266,8 +265,8 @@ impl World {
             user: format!("{}@h", recipient_of(text)),
             call_id: text.to_string(),
             payer: Some(Payer::default()),
-            has_next: self.nodes[node].centre + 1 < self.centres.len(),
-            ways: self.configs.iter().map(way).collect(),
+            has_next: self.nodes[node].smsc + 1 < self.smscs.len(),
+            targets: self.configs.iter().map(target).collect(),
             ..TextSender::default()
         };
         let request = format!(
@@ -280,9 +279,8 @@ impl World {
     }
 
     fn strike(&mut self, fault: Fault) {
-        let centre = if self.dice.percent(70) { 0 } else { self.centres.len() - 1 };
-        let holder =
-            self.nodes.iter().position(|it| it.centre == centre && !it.connections.is_empty());
+        let smsc = if self.dice.percent(70) { 0 } else { self.smscs.len() - 1 };
+        let holder = self.nodes.iter().position(|it| it.smsc == smsc && !it.connections.is_empty());
         let any = self.dice.index(self.nodes.len());
         let node = holder.filter(|_| self.dice.percent(80)).unwrap_or(any);
         let is_of_centre = matches!(fault, Fault::CentreDown | Fault::FailingCentre);
@@ -290,7 +288,7 @@ impl World {
         let end = self.now + self.dice.ms(50..longest_ms);
         let connection = self.nodes[node].connections.values().next().copied();
         let machine = self.nodes[node].machine;
-        self.tell(format_args!("strikes node {node} or centre {centre} until {end:?}"));
+        self.tell(format_args!("strikes node {node} or centre {smsc} until {end:?}"));
         for index in 0..self.nodes.len() {
             if self.nodes[index].machine == machine || fault == Fault::KillAll {
                 self.strike_node(index, fault, end);
@@ -304,12 +302,12 @@ impl World {
                 }
             }
             Fault::CentreDown => {
-                self.centres[centre].down_until = end;
-                let own = self.connections.iter().filter(|(_, it)| it.centre == centre);
+                self.smscs[smsc].down_until = end;
+                let own = self.connections.iter().filter(|(_, it)| it.smsc == smsc);
                 Vec::from_iter(own.map(|(id, _)| *id)).into_iter().for_each(|it| self.reset(it));
             }
-            Fault::SlowCentre => self.centres[centre].slow_until = end,
-            Fault::FailingCentre => self.centres[centre].failing_until = end,
+            Fault::SlowCentre => self.smscs[smsc].slow_until = end,
+            Fault::FailingCentre => self.smscs[smsc].failing_until = end,
             _ => {}
         }
     }
@@ -319,7 +317,7 @@ impl World {
             Fault::Kill | Fault::KillAll => self.kill(index, end),
             Fault::Stop => self.give(index, Input::Stop),
             Fault::Reload => {
-                let config = self.configs[self.nodes[index].centre].clone();
+                let config = self.configs[self.nodes[index].smsc].clone();
                 self.give(index, Input::Configure(Box::new(config)));
             }
             Fault::Cut | Fault::Stall => {
@@ -338,11 +336,11 @@ impl World {
 
     fn start(&mut self, index: usize) {
         self.nodes[index].clock_error_ms = self.dice.next() % 20;
-        let Node { machine, centre, run, .. } = self.nodes[index];
+        let Node { machine, smsc, run, .. } = self.nodes[index];
         if self.is_alone && run > 0 && self.has_outgoing_rows() {
             self.ledger.mark(Mark::RestartedAloneWithTexts);
         }
-        let config = self.configs[centre].clone();
+        let config = self.configs[smsc].clone();
         let gateway = Gateway::new(config, machine as u64, self.clock(index), self.dice.next());
         self.nodes[index].gateway = Some(gateway);
         self.come_back(index);
@@ -451,32 +449,33 @@ impl World {
 
     fn apply(&mut self, write: Write) -> bool {
         self.rows.write(self.now_ms(), write);
-        let news = self.rows.news(self.now_ms());
-        self.log.extend(news.changes);
+        let updates = self.rows.updates(self.now_ms());
+        self.log.extend(updates.changes);
         self.wake_all();
-        news.written.iter().all(|(_, is_applied)| *is_applied)
+        updates.written.iter().all(|(_, is_applied)| *is_applied)
     }
 
     /// The news of a node. One that is cut off learns only of the ends of its writes.
-    fn news(&mut self, index: usize) -> RowNews {
+    fn updates(&mut self, index: usize) -> RowUpdates {
         let node = &mut self.nodes[index];
-        let mut news = RowNews { written: std::mem::take(&mut node.written), ..RowNews::default() };
-        let is_confirmed = news.written.iter().any(|(_, is_applied)| *is_applied);
+        let mut updates =
+            RowUpdates { written: std::mem::take(&mut node.written), ..RowUpdates::default() };
+        let is_confirmed = updates.written.iter().any(|(_, is_applied)| *is_applied);
         match node.applied {
-            Some(_) if node.is_cut && !is_confirmed => return news,
-            Some(applied) => news.changes = self.log[applied..].to_vec(),
+            Some(_) if node.is_cut && !is_confirmed => return updates,
+            Some(applied) => updates.changes = self.log[applied..].to_vec(),
             None => {
                 let rows =
                     self.rows.rows().map(|(name, value)| (name.to_owned(), Some(value.clone())));
-                news.changes = rows.collect();
-                news.are_all = true;
+                updates.changes = rows.collect();
+                updates.are_all = true;
             }
         }
         node.applied = Some(self.log.len());
         let live = self.nodes.iter().filter(|node| !node.is_down && !self.is_alone);
         let live = live.map(|node| node.machine as u64);
         self.nodes[index].live_nodes = live.collect();
-        news
+        updates
     }
 
     fn turn(&mut self, index: usize) {
@@ -488,10 +487,11 @@ impl World {
         let lease_end = absent_since.map(|since| since + LEASE);
         let has_lease =
             lease_end.is_none_or(|end| end > self.now) || self.bug == Some(Bug::EndlessLease);
-        let mut inputs = vec![Input::Rows(self.news(index))];
+        let mut inputs = vec![Input::Rows(self.updates(index))];
         inputs.append(&mut self.nodes[index].inputs);
-        let standing = Standing { has_lease, live_nodes: self.nodes[index].live_nodes.clone() };
-        gateway.handle(self.clock(index), &standing, inputs);
+        let membership =
+            NodeMembership { has_lease, live_nodes: self.nodes[index].live_nodes.clone() };
+        gateway.handle(self.clock(index), &membership, inputs);
         while let Some(output) = gateway.poll() {
             self.tell(format_args!("    node {index}: {output:?}"));
             if !has_lease && matches!(&output, Output::Write(write) if is_put_of_holder(write)) {
@@ -517,8 +517,8 @@ impl World {
         match output {
             Output::Write(write) => {
                 let is_text = write.name.starts_with("sms/out/") && write.value.is_some();
-                let centre = self.configs[self.nodes[index].centre].peer.ip().to_string();
-                if is_text && !write.name.contains(&centre) {
+                let smsc = self.configs[self.nodes[index].smsc].peer.ip().to_string();
+                if is_text && !write.name.contains(&smsc) {
                     self.ledger.mark(Mark::Moved);
                 }
                 self.nodes[index].writes.push_back((write, run, self.now + WRITE_WITHIN));
@@ -530,7 +530,7 @@ impl World {
                 let is_accepted = response.status() == Some(202);
                 self.ledger.sent[text].is_accepted = is_accepted;
                 self.ledger.mark(if is_accepted { Mark::Accepted } else { Mark::Unavailable });
-                if !is_accepted && self.nodes[index].centre + 1 < self.centres.len() {
+                if !is_accepted && self.nodes[index].smsc + 1 < self.smscs.len() {
                     self.ledger.mark(Mark::NextTarget);
                     self.write(index + 1, text);
                 }
@@ -571,16 +571,16 @@ impl World {
 
     fn connect(&mut self, node: usize, line: Line) {
         self.serial += 1;
-        let (id, centre) = (self.serial, self.nodes[node].centre);
+        let (id, smsc) = (self.serial, self.nodes[node].smsc);
         assert_eq!(self.nodes[node].connections.insert(line, id), None, "two connections");
-        if self.now < self.centres[centre].down_until {
+        if self.now < self.smscs[smsc].down_until {
             return self.within(1..5, Event::ToNode(id, Input::Closed("refused".to_owned())));
         }
-        if self.last_holders.insert(centre, node).is_some_and(|last| last != node) {
+        if self.last_holders.insert(smsc, node).is_some_and(|last| last != node) {
             self.ledger.mark(Mark::NewHolder);
         }
         self.connections
-            .insert(id, Connection { centre, line, is_dead: false, arrivals: [self.now; 2] });
+            .insert(id, Connection { smsc, line, is_dead: false, arrivals: [self.now; 2] });
         self.send(id, 0, Event::ToNode(id, Input::Connected(line)));
     }
 
@@ -597,7 +597,7 @@ impl World {
         }
     }
 
-    /// The centre notices the end of a dead connection too.
+    /// The SMSC notices the end of a dead connection too.
     fn send_to_centre(&mut self, id: u64, data: Option<Bytes>) {
         if self.connections.get(&id).is_some_and(|connection| !connection.is_dead || data.is_none())
         {
@@ -613,11 +613,11 @@ impl World {
     }
 
     fn at_centre(&mut self, connection: u64, data: &[u8]) {
-        let Some(centre) = self.connections.get(&connection).map(|it| it.centre) else { return };
+        let Some(smsc) = self.connections.get(&connection).map(|it| it.smsc) else { return };
         let mut responses = Vec::new();
-        for request in centre::frames(data) {
+        for request in smsc::frames(data) {
             let ledger = (&mut self.ledger, self.now);
-            match self.centres[centre].receive(connection, request, ledger, &mut self.dice) {
+            match self.smscs[smsc].receive(connection, request, ledger, &mut self.dice) {
                 Some((response, Duration::ZERO)) => responses.extend(response),
                 Some((response, delay)) => {
                     self.at(self.now + delay, Event::SlowResponse(connection, response.into()))
@@ -627,8 +627,8 @@ impl World {
         }
         // A receipt may overtake the response.
         match self.dice.percent(20) {
-            true => self.handle(Event::CentreSends(centre)),
-            false => self.within(0..100, Event::CentreSends(centre)),
+            true => self.handle(Event::CentreSends(smsc)),
+            false => self.within(0..100, Event::CentreSends(smsc)),
         }
         self.send_to_node(connection, responses.into());
     }
@@ -639,8 +639,8 @@ impl World {
     }
 
     fn end_connection(&mut self, connection: u64) {
-        let Some(Connection { centre, .. }) = self.connections.remove(&connection) else { return };
-        self.centres[centre].bound.remove(&connection);
-        self.within(0..100, Event::CentreSends(centre));
+        let Some(Connection { smsc, .. }) = self.connections.remove(&connection) else { return };
+        self.smscs[smsc].bound.remove(&connection);
+        self.within(0..100, Event::CentreSends(smsc));
     }
 }

@@ -1,12 +1,12 @@
 //! The vote by which nodes without data choose the one that founds the cluster. It has no I/O:
-//! `bootstrap.rs` asks the other nodes, and `voter.rs` keeps the [`Pledge`] on disk.
+//! `bootstrap.rs` asks the other nodes, and `voter.rs` keeps the [`SavedVote`] on disk.
 //!
-//! Call order of a round: [`Ballot::pledge`], ask all nodes, [`Ballot::review`]. After
+//! Call order of a round: [`Ballot::saved_vote`], ask all nodes, [`Ballot::review`]. After
 //! [`Ballot::stand`], ask all nodes for their votes, and [`Ballot::count`] them. [`Ballot::answer`] may
-//! come at any time. Save a changed pledge before anything else is sent.
+//! come at any time. Save a changed vote before anything else is sent.
 //!
 //! A founder needs the votes of `begin` nodes and of a majority of all. A node has one vote: for itself
-//! while it stands, or for the candidate of its pledge. No time frees it from that pledge, because a
+//! while it stands, or for the candidate of its saved vote. No time frees it from that vote, because a
 //! silent candidate may have founded. Only the candidate does, by answering that it no longer stands.
 //! A witness votes, and never stands.
 
@@ -17,7 +17,7 @@ pub(super) use sbc_proto::cluster::v1::{AskReply, Candidacy};
 
 /// The reason why a node may not found or vote freely. It outlasts a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Pledge {
+pub(super) enum SavedVote {
     Free,
     Founder(Candidacy),
     /// This member has answered, so the cluster exists. Earlier releases give no name.
@@ -41,7 +41,7 @@ pub(super) enum Obstacle {
     #[error("a member has answered, so the cluster exists")]
     Member,
     #[error("this node has agreed that {0} founds the cluster")]
-    Pledged(String),
+    Voted(String),
     #[error("{} of {begin} without data ({})", names.len(), names.join(", "))]
     Waiting { names: Vec<String>, begin: usize },
     #[error("too few nodes have agreed that this one founds the cluster")]
@@ -52,16 +52,26 @@ pub(super) struct Ballot {
     own: Candidacy,
     is_witness: bool,
     stands: bool,
-    pledge: Pledge,
+    saved_vote: SavedVote,
 }
 
 impl Ballot {
-    pub(super) fn new(name: String, process: u64, is_witness: bool, pledge: Pledge) -> Ballot {
-        Ballot { own: Candidacy { name, process, attempt: 0 }, is_witness, stands: false, pledge }
+    pub(super) fn new(
+        name: String,
+        process: u64,
+        is_witness: bool,
+        saved_vote: SavedVote,
+    ) -> Ballot {
+        Ballot {
+            own: Candidacy { name, process, attempt: 0 },
+            is_witness,
+            stands: false,
+            saved_vote,
+        }
     }
 
-    pub(super) fn pledge(&self) -> &Pledge {
-        &self.pledge
+    pub(super) fn saved_vote(&self) -> &SavedVote {
+        &self.saved_vote
     }
 
     /// Answers a node, and gives it the vote if it asks for it and the vote is free.
@@ -82,43 +92,43 @@ impl Ballot {
         if candidate.process == self.own.process {
             return true;
         }
-        let is_free = match &self.pledge {
-            Pledge::Free => !self.stands,
-            Pledge::Founder(former) => {
+        let is_free = match &self.saved_vote {
+            SavedVote::Free => !self.stands,
+            SavedVote::Founder(former) => {
                 former.process == candidate.process && former.attempt <= candidate.attempt
             }
-            Pledge::Member(_) => false,
+            SavedVote::Member(_) => false,
         };
         if is_free {
-            self.pledge = Pledge::Founder(candidate);
+            self.saved_vote = SavedVote::Founder(candidate);
         }
         is_free
     }
 
-    /// Learns from a round. `before` is the pledge at its beginning: the answers may be older than a
+    /// Learns from a round. `before` is the saved vote at its beginning: the answers may be older than a
     /// later one, and cannot end that.
-    pub(super) fn review(&mut self, before: &Pledge, round: &Round) {
+    pub(super) fn review(&mut self, before: &SavedVote, round: &Round) {
         if let Some(member) = &round.member {
-            self.pledge = Pledge::Member(member.clone());
+            self.saved_vote = SavedVote::Member(member.clone());
             return;
         }
-        let has_ended = match &self.pledge {
-            Pledge::Free => false,
-            Pledge::Founder(founder) => round.shows_withdrawal(founder),
-            Pledge::Member(member) => round.shows_loss(member),
+        let has_ended = match &self.saved_vote {
+            SavedVote::Free => false,
+            SavedVote::Founder(founder) => round.shows_withdrawal(founder),
+            SavedVote::Member(member) => round.shows_loss(member),
         };
-        if has_ended && self.pledge == *before {
-            self.pledge = Pledge::Free;
+        if has_ended && self.saved_vote == *before {
+            self.saved_vote = SavedVote::Free;
         }
     }
 
     /// Makes this node a candidate, if enough nodes have no data, and its name is the first of those
     /// that are not witnesses.
     pub(super) fn stand(&mut self, round: &Round, begin: usize) -> Result<Candidacy, Obstacle> {
-        match &self.pledge {
-            Pledge::Free => {}
-            Pledge::Founder(founder) => return Err(Obstacle::Pledged(founder.name.clone())),
-            Pledge::Member(_) => return Err(Obstacle::Member),
+        match &self.saved_vote {
+            SavedVote::Free => {}
+            SavedVote::Founder(founder) => return Err(Obstacle::Voted(founder.name.clone())),
+            SavedVote::Member(_) => return Err(Obstacle::Member),
         }
         let names = self.with_own_name(round.empty.iter());
         let founders = self.with_own_name(round.empty.iter().filter(|node| !node.witness));
@@ -136,7 +146,7 @@ impl Ballot {
     pub(super) fn count(&mut self, votes: &Round, begin: usize) -> Result<(), Obstacle> {
         if let Some(member) = &votes.member {
             self.stands = false;
-            self.pledge = Pledge::Member(member.clone());
+            self.saved_vote = SavedVote::Member(member.clone());
             return Err(Obstacle::Member);
         }
         let ayes = self.with_own_name(votes.empty.iter().filter(|vote| vote.agrees)).len();
@@ -176,27 +186,27 @@ impl Round {
 }
 
 /// The form in the node's directory.
-impl fmt::Display for Pledge {
+impl fmt::Display for SavedVote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Pledge::Free => f.write_str("free"),
-            Pledge::Founder(Candidacy { name, process, attempt }) => {
+            SavedVote::Free => f.write_str("free"),
+            SavedVote::Founder(Candidacy { name, process, attempt }) => {
                 write!(f, "founder {process} {attempt} {name}")
             }
-            Pledge::Member(name) => write!(f, "member {name}"),
+            SavedVote::Member(name) => write!(f, "member {name}"),
         }
     }
 }
 
-impl Pledge {
+impl SavedVote {
     /// A text that cannot be read binds the node until every node has answered.
-    pub(super) fn parse(text: &str) -> Pledge {
+    pub(super) fn parse(text: &str) -> SavedVote {
         let text = text.trim_end_matches(['\r', '\n']);
         if text == "free" {
-            return Pledge::Free;
+            return SavedVote::Free;
         }
-        let member = Pledge::Member(text.strip_prefix("member ").unwrap_or("").to_owned());
-        parse_candidacy(text).map_or(member, Pledge::Founder)
+        let member = SavedVote::Member(text.strip_prefix("member ").unwrap_or("").to_owned());
+        parse_candidacy(text).map_or(member, SavedVote::Founder)
     }
 }
 

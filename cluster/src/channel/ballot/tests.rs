@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A round under way: its question, the next node to ask, and the answers so far.
+/// A round under way: its query, the next node to ask, and the answers so far.
 struct Asking {
-    before: Pledge,
+    before: SavedVote,
     candidacy: Option<Candidacy>,
     next: usize,
     round: Round,
@@ -32,24 +32,29 @@ impl Site {
     fn new(nodes: usize, begin: usize, has_witness: bool) -> Site {
         let mut site = Site { machines: Vec::new(), begin, has_witness, processes: 0, founders: 0 };
         for node in 0..nodes {
-            let machine = site.process(node, Pledge::Free);
+            let machine = site.process(node, SavedVote::Free);
             site.machines.push(machine);
         }
         site
     }
 
-    fn process(&mut self, node: usize, pledge: Pledge) -> Machine {
+    fn process(&mut self, node: usize, saved_vote: SavedVote) -> Machine {
         self.processes += 1;
         Machine::Empty(Box::new((
-            Ballot::new(format!("n{node}"), self.processes, self.has_witness && node == 0, pledge),
+            Ballot::new(
+                format!("n{node}"),
+                self.processes,
+                self.has_witness && node == 0,
+                saved_vote,
+            ),
             None,
         )))
     }
 
     fn restart(&mut self, node: usize) {
         if let Machine::Empty(state) = &self.machines[node] {
-            let saved = state.0.pledge().to_string();
-            self.machines[node] = self.process(node, Pledge::parse(&saved));
+            let saved = state.0.saved_vote().to_string();
+            self.machines[node] = self.process(node, SavedVote::parse(&saved));
         }
     }
 
@@ -104,7 +109,7 @@ impl Site {
 }
 
 fn ask(ballot: &Ballot, candidacy: Option<Candidacy>) -> Asking {
-    Asking { before: ballot.pledge().clone(), candidacy, next: 0, round: Round::default() }
+    Asking { before: ballot.saved_vote().clone(), candidacy, next: 0, round: Round::default() }
 }
 
 proptest! {
@@ -130,8 +135,8 @@ proptest! {
 
     #[test]
     fn any_stored_text_is_read(text in "(founder |member )?[0-9 ]{0,8}.{0,8}") {
-        let pledge = Pledge::parse(&text);
-        prop_assert_eq!(Pledge::parse(&pledge.to_string()), pledge);
+        let saved_vote = SavedVote::parse(&text);
+        prop_assert_eq!(SavedVote::parse(&saved_vote.to_string()), saved_vote);
     }
 }
 
@@ -151,7 +156,7 @@ fn a_member_that_has_answered_vetoes_until_it_answers_without_data() {
     site.machines.pop();
     site.run_without_faults();
     assert_eq!(site.founders, 0);
-    let without_data = site.process(2, Pledge::Free);
+    let without_data = site.process(2, SavedVote::Free);
     site.machines.push(without_data);
     site.run_without_faults();
     assert_eq!(site.founders, 1);
@@ -159,7 +164,8 @@ fn a_member_that_has_answered_vetoes_until_it_answers_without_data() {
 
 #[test]
 fn two_processes_with_one_name_are_noticed() {
-    let ballot = |name: &str, process| Ballot::new(name.to_owned(), process, false, Pledge::Free);
+    let ballot =
+        |name: &str, process| Ballot::new(name.to_owned(), process, false, SavedVote::Free);
     let mut round = Round::default();
     round.empty.extend([ballot("a", 1).answer(None), ballot("b", 2).answer(None)]);
     assert_eq!(ballot("a", 1).shared_name(&round), None);

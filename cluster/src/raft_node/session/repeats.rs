@@ -17,7 +17,7 @@ use sbc_proto::cluster::v1 as pb;
 
 use super::RESEND;
 use crate::raft_node::RaftNode;
-use crate::state::{Place, Tables};
+use crate::state::{SessionPosition, Tables};
 use crate::types::NodeId;
 
 /// The sessions as they will be when the log is applied up to `scanned`.
@@ -48,8 +48,8 @@ impl SessionForecast {
             return false;
         }
         // The commands of a batch follow each other without a gap, so the batch counts as one command.
-        let place = Place { seq: end, prev: proposal.prev };
-        if place.is_next(proposal.boot, (*boot, *last)) {
+        let position = SessionPosition { seq: end, prev: proposal.prev };
+        if position.is_next(proposal.boot, (*boot, *last)) {
             (*boot, *last) = (proposal.boot, end);
         }
         true

@@ -82,10 +82,10 @@ fn a_node_inherits_what_it_gets_when_the_holder_dies() {
             let groups = m.tables.held_groups().remove(&NodeId(dead)).expect("it is up");
             m.down(dead);
             for group in groups {
-                let heir = ids.iter().position(|id| NodeId(*id) == holder(&m, group));
+                let successor = ids.iter().position(|id| NodeId(*id) == holder(&m, group));
                 let ready = before.iter().map(|groups| groups.contains(&group));
                 assert!(
-                    ready.clone().nth(heir.expect("alive")) == Some(true),
+                    ready.clone().nth(successor.expect("alive")) == Some(true),
                     "{holders:?}: {group}"
                 );
                 assert_eq!(ready.filter(|ready| *ready).count(), 1, "nobody else prepares");

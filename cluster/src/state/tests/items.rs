@@ -34,15 +34,15 @@ fn items_are_found_by_name_and_by_prefix_in_order() {
 #[test]
 fn items_expire_and_a_reader_sees_each_change() {
     let mut m = Machine::of(ITEMS);
-    let mut place = ChangePlace::default();
-    assert_eq!(m.tables.items_since(&mut place, 9), None, "the first look reads all");
+    let mut cursor = ChangeCursor::default();
+    assert_eq!(m.tables.items_since(&mut cursor, 9), None, "the first look reads all");
     put(&mut m, "sub/a", Some(Duration::from_secs(5)));
     put(&mut m, "sub/b", None);
-    let changed = |m: &Machine, place: &mut ChangePlace| -> Vec<String> {
-        let keys = m.tables.items_since(place, 9).unwrap();
+    let changed = |m: &Machine, cursor: &mut ChangeCursor| -> Vec<String> {
+        let keys = m.tables.items_since(cursor, 9).unwrap();
         keys.iter().map(|key| String::from_utf8_lossy(&key.0).into_owned()).collect()
     };
-    assert_eq!(changed(&m, &mut place), ["sub/a", "sub/b"]);
+    assert_eq!(changed(&m, &mut cursor), ["sub/a", "sub/b"]);
     clock(&mut m, 5_000);
     assert_eq!(m.tables.item(b"sub/a"), None, "expired, perhaps not yet swept");
     for second in 6..40 {
@@ -50,7 +50,7 @@ fn items_expire_and_a_reader_sees_each_change() {
     }
     assert_eq!(m.tables.len(Table::Items), 1, "swept");
     assert!(m.tables.item(b"sub/b").is_some(), "stays until it is deleted");
-    assert_eq!(changed(&m, &mut place), ["sub/a"]);
+    assert_eq!(changed(&m, &mut cursor), ["sub/a"]);
 }
 
 #[test]

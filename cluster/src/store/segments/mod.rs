@@ -42,7 +42,7 @@ const SEGMENTS_MAX: u64 = 24;
 /// Buffers that a larger batch has needed are freed.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 
-/// The place of the segments. A change is durable when its call returns, except a deletion.
+/// The location of the segments. A change is durable when its call returns, except a deletion.
 pub(super) trait Disk {
     /// The size of each segment, in whole blocks.
     fn segment_bytes(&self) -> usize;
@@ -173,7 +173,7 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Goes on in another place, to which the segments have been moved.
+    /// Goes on in another location, to which the segments have been moved.
     pub(super) fn moved_to(self, disk: D) -> Self {
         SegmentLog { disk, ..self }
     }

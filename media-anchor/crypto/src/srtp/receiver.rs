@@ -269,11 +269,11 @@ impl Receiver {
         let len = len.ok_or(Error::Malformed)?;
         // Order of the trailer in RFC 3711 §3.4: index, identifier, tag. In RFC 7714 §9.2: tag,
         // index, identifier.
-        let place = match &self.rtcp {
+        let position = match &self.rtcp {
             Cipher::Cm(_) => len,
             Cipher::Gcm(_) => len + 16,
         };
-        let word = packet.get(place..).and_then(|rest| rest.first_chunk::<4>());
+        let word = packet.get(position..).and_then(|rest| rest.first_chunk::<4>());
         let word = *word.ok_or(Error::Malformed)?;
         let encrypted = word[0] & 0x80 != 0;
         let index = u64::from(u32::from_be_bytes(word) & !(1 << 31));

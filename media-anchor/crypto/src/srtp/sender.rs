@@ -200,15 +200,15 @@ impl Sender {
         match &self.rtcp {
             Cipher::Cm(cm) => {
                 cm.apply(at, body);
-                let (place, tag) = trailer.split_at_mut(4);
-                place.copy_from_slice(&index);
+                let (slot, tag) = trailer.split_at_mut(4);
+                slot.copy_from_slice(&index);
                 cm.write_tag(packet, index, tag);
             }
             Cipher::Gcm(gcm) => {
                 let aad: SmallVec<[u8; 16]> = head.iter().chain(&index).copied().collect();
-                let (tag, place) = trailer.split_at_mut(16);
+                let (tag, slot) = trailer.split_at_mut(16);
                 tag.copy_from_slice(&gcm.seal(at, &aad, body)?);
-                place.copy_from_slice(&index);
+                slot.copy_from_slice(&index);
             }
         }
         Ok(end)

@@ -182,8 +182,8 @@ impl Detector {
         samples: impl Iterator<Item = f32>,
         out: &mut impl FnMut(DtmfEvent),
     ) {
-        for (place, sample) in self.samples[self.filled..].iter_mut().zip(samples) {
-            *place = sample;
+        for (slot, sample) in self.samples[self.filled..].iter_mut().zip(samples) {
+            *slot = sample;
             self.filled += 1;
         }
         if self.filled < WINDOW {

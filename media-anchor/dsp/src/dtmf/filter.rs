@@ -53,8 +53,8 @@ impl ToneFilter {
                 if self.detector.is_key_down() {
                     delayed.iter_mut().for_each(|sample| *sample = 0);
                 }
-                for (place, sample) in piece.iter_mut().zip(delayed.drain(..len)) {
-                    *place = sample;
+                for (slot, sample) in piece.iter_mut().zip(delayed.drain(..len)) {
+                    *slot = sample;
                 }
             }
         }

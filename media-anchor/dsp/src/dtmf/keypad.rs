@@ -1,4 +1,4 @@
-//! The start and end of a DTMF digit, and its place on the keypad.
+//! The start and end of a DTMF digit, and its position on the keypad.
 
 use media_types::Digit;
 

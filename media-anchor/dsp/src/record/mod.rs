@@ -197,8 +197,8 @@ impl<M: Medium> Recording<M> {
         }
         self.written = self.written.min(start);
         let mixes = self.channels[channel].has_prompt_at(frame);
-        let place = &mut self.waiting[bytes(start - self.waiting_from)..len];
-        let (frames, _) = place.as_chunks_mut::<FRAME_BYTES>();
+        let slot = &mut self.waiting[bytes(start - self.waiting_from)..len];
+        let (frames, _) = slot.as_chunks_mut::<FRAME_BYTES>();
         // The beginning of the packet may be cut off, so both are aligned at their ends.
         self.samples.drain(..self.samples.len() - frames.len());
         if mixes {

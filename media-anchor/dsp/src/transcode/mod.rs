@@ -34,7 +34,7 @@ pub enum Transcoded<'a> {
 }
 
 /// Transcodes the packets that one endpoint sends. Give it each of them, sorted by a
-/// [`Sorter`](crate::Sorter) if [`TranscodingPlan::needs_order`] says so: audio and comfort noise to
+/// [`ReorderBuffer`](crate::ReorderBuffer) if [`TranscodingPlan::needs_order`] says so: audio and comfort noise to
 /// [`Transcoder::convert`], all others to [`Transcoder::pass`].
 ///
 /// One received packet becomes one sent packet, with the same SSRC, sequence number and marker, and

@@ -7,7 +7,7 @@ const MISORDER_MAX: i16 = 100;
 /// A packet further ahead than this means that the sender began again (RFC 3550 §A.1).
 const DROPOUT_MAX: i16 = 3_000;
 
-/// The place of a received packet in its stream.
+/// The position of a received packet in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     /// It has no connection with the packets before it.

@@ -1,4 +1,4 @@
-//! The settings of a transcoder, and the way that they give each packet.
+//! The settings of a transcoder, and the path that they give each packet.
 
 use media_types::{AudioCodec, PacketTime, Transcoding};
 use smallvec::SmallVec;

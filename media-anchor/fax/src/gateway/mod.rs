@@ -9,14 +9,14 @@ mod training;
 
 use std::time::{Duration, Instant};
 
-use media_dsp::{Decoder, Encoder, Header, Rate, Sorted, Sorter, SorterLimits};
+use media_dsp::{Decoder, Encoder, Header, Rate, ReorderBuffer, ReorderLimits, Sorted};
 use media_types::{AudioCodec, PacketTime};
 
 use self::progress::Progress;
 use self::training::is_false_training;
 use crate::message::{Input, Output, Settings};
 use crate::spandsp::{Modems, Packet};
-use crate::udptl::{Receiver, SORTER_LIMITS, Sender};
+use crate::udptl::{REORDER_LIMITS, Receiver, Sender};
 
 /// The time between two calls of [`Gateway::tick`], and its samples.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ pub(crate) struct Gateway {
     packet_len: usize,
     /// The time of the last tick, which is exact enough for the wait for a missing packet.
     now: Instant,
-    sorter: Sorter<(Header, Vec<i16>)>,
+    reorder_buffer: ReorderBuffer<(Header, Vec<i16>)>,
     progress: Progress,
     receiver: Receiver,
     sender: Sender,
@@ -60,9 +60,9 @@ impl Gateway {
             packet_len: Rate::Narrow
                 .samples(PacketTime::new(Some(settings.packet_ms), None).own_ms().into()),
             now,
-            sorter: Sorter::new(SorterLimits {
-                misorder: SorterLimits::SPEECH.misorder,
-                ..SORTER_LIMITS
+            reorder_buffer: ReorderBuffer::new(ReorderLimits {
+                misorder: ReorderLimits::SPEECH.misorder,
+                ..REORDER_LIMITS
             }),
             progress: Progress::default(),
             receiver: Receiver::default(),
@@ -90,7 +90,7 @@ impl Gateway {
         self.now += TICK;
         self.receiver.expire(self.now, receiving(&mut self.modems, &mut self.progress));
         let mut ready = Vec::new();
-        self.sorter.expire(self.now, |sorted| ready.push(sorted));
+        self.reorder_buffer.expire(self.now, |sorted| ready.push(sorted));
         ready.into_iter().for_each(|sorted| self.audio(sorted));
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
         if self.quiet_ticks > QUIET_TICKS {
@@ -114,7 +114,7 @@ impl Gateway {
         }
         let mut ready = Vec::new();
         let packet = (header, samples);
-        self.sorter
+        self.reorder_buffer
             .push(self.now, header.ssrc, header.sequence, packet, |sorted| ready.push(sorted));
         ready.into_iter().for_each(|sorted| self.audio(sorted));
     }

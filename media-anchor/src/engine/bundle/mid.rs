@@ -127,7 +127,7 @@ pub(super) fn insert(buffer: &mut [u8], len: usize, id: u8, mid: &[u8]) -> Optio
     header[2..].copy_from_slice(&words.to_be_bytes());
     let head: &[u8] = if form == 1 { &[id << 4 | (mid_len - 1)] } else { &[id, mid_len] };
     let bytes = head.iter().chain(mid).chain(std::iter::repeat(&0));
-    element.iter_mut().zip(bytes).for_each(|(place, byte)| *place = *byte);
+    element.iter_mut().zip(bytes).for_each(|(slot, byte)| *slot = *byte);
     Some(new_len)
 }
 

@@ -43,7 +43,7 @@ struct Former {
     until: Instant,
 }
 
-/// The place of a packet in its input.
+/// The position of a packet in its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Newest,

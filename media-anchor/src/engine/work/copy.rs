@@ -43,7 +43,7 @@ impl Copier {
         Some(Copier { side, copy: copy.clone(), lane, is_transcoding: false, events: None })
     }
 
-    /// Whether this copier can go on under a new order, with the state of its codecs.
+    /// Whether this copier can go on under new settings, with the state of its codecs.
     pub(super) fn serves(&self, copy: &RecorderCopy, processing: &Processing) -> bool {
         let known = self.lane.as_ref().map(|lane| &lane.transcodings);
         self.copy == *copy && known == plan(copy, processing).as_ref()
@@ -98,8 +98,9 @@ impl Copier {
             Some(lane) if self.is_transcoding => lane,
             Some(_) | None => return self.send(context, input.unchanged()),
         };
-        let place = SideId { session: context.session.id, stream: context.index, side: self.side };
-        let job = lane.job(context.now, place, input);
+        let side_id =
+            SideId { session: context.session.id, stream: context.index, side: self.side };
+        let job = lane.job(context.now, side_id, input);
         if lane.transcodings.is_light() {
             self.send(context, job.run().pieces);
         } else {

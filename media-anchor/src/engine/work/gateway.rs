@@ -1,5 +1,5 @@
 //! A stream that carries a fax as T.38 on one side and as G.711 on the other. The gateway between
-//! them runs in another process; the relay thread passes these orders on to it.
+//! them runs in another process; the relay thread passes these commands on to it.
 
 use media_dsp::Header;
 use media_fax::Settings;
@@ -11,9 +11,9 @@ use crate::ids::SessionId;
 use crate::rtp;
 use crate::stats::DropReason;
 
-/// An order for the gateway of a stream.
+/// A command for the gateway of a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct FaxOrder {
+pub(crate) struct FaxCommand {
     pub(crate) session: SessionId,
     pub(crate) stream: u8,
     pub(crate) step: FaxStep,
@@ -67,10 +67,10 @@ impl Gateway {
             return;
         }
         if self.sides.is_some() {
-            order(context, FaxStep::Close);
+            command(context, FaxStep::Close);
         }
         if let Some(sides) = wanted {
-            order(context, FaxStep::Open(sides.settings));
+            command(context, FaxStep::Open(sides.settings));
             report(context, sides.t38, FaxReport::default());
         }
         *self = Gateway { sides: wanted, timestamp: None };
@@ -97,7 +97,7 @@ impl Gateway {
         if let Some(stream) = context.stream() {
             stream.cell.side(side).media(data.len());
         }
-        order(context, step);
+        command(context, step);
     }
 
     /// Sends an output of the gateway.
@@ -137,7 +137,7 @@ fn report(context: &mut StreamContext, t38: Side, progress: FaxReport) {
     }
 }
 
-fn order(context: &mut StreamContext, step: FaxStep) {
-    let order = FaxOrder { session: context.session.id, stream: context.index, step };
-    context.outputs.push_back(Output::Fax(order));
+fn command(context: &mut StreamContext, step: FaxStep) {
+    let command = FaxCommand { session: context.session.id, stream: context.index, step };
+    context.outputs.push_back(Output::Fax(command));
 }

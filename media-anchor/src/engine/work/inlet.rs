@@ -352,12 +352,12 @@ impl Inlet {
 
 /// Runs the jobs of a lane. The pieces of a worker's job come back later.
 fn run(lane: &Lane, context: &mut StreamContext, side: Side, ready: SortedInputs) -> Pieces {
-    let place = SideId { session: context.session.id, stream: context.index, side };
+    let side_id = SideId { session: context.session.id, stream: context.index, side };
     let mut pieces = Pieces::new();
     for sorted in ready {
         match sorted {
             Sorted::Next(input) | Sorted::AfterLoss(input) => {
-                let job = lane.job(context.now, place, input);
+                let job = lane.job(context.now, side_id, input);
                 if lane.transcodings.is_light() {
                     pieces.append(&mut job.run().pieces);
                 } else {

@@ -1,4 +1,4 @@
-//! The sorter and the transcoder of one direction, and the jobs that a worker runs with them.
+//! The reorder buffer and the transcoder of one direction, and the jobs that a worker runs with them.
 //!
 //! RFC 4733 events take the same lane as the audio around them, so that they keep their order.
 
@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_dsp::{
-    DtmfEvent, Header, Sorted, Sorter, SorterLimits, Transcoded, Transcoder, TranscodingPlan,
+    DtmfEvent, Header, ReorderBuffer, ReorderLimits, Sorted, Transcoded, Transcoder,
+    TranscodingPlan,
 };
 use media_types::{AmrFormat, AudioCodec};
 use parking_lot::Mutex;
@@ -98,7 +99,7 @@ pub(super) struct Lane {
     pub(super) transcodings: TranscodingPlan,
     transcoder: Arc<Mutex<Transcoder>>,
     /// `None` as long as each packet is only copied, so that its receiver can sort them.
-    sorter: Option<Sorter<Input>>,
+    reorder_buffer: Option<ReorderBuffer<Input>>,
     pause: Option<Pause>,
     /// The last mode of AMR that the receiver has asked for.
     pub(super) mode_request: Option<u8>,
@@ -114,18 +115,29 @@ struct Pause {
 impl Lane {
     pub(super) fn new(number: u32, transcodings: TranscodingPlan) -> Lane {
         let transcoder = Arc::new(Mutex::new(Transcoder::new(transcodings.clone())));
-        Lane { number, transcodings, transcoder, sorter: None, pause: None, mode_request: None }
+        Lane {
+            number,
+            transcodings,
+            transcoder,
+            reorder_buffer: None,
+            pause: None,
+            mode_request: None,
+        }
     }
 
     /// Takes an input in the order of arrival. Returns those that are ready for a job.
     pub(super) fn sort(&mut self, now: Instant, input: Input) -> SortedInputs {
         let Some((header, payload)) = input.split() else { return smallvec![Sorted::Next(input)] };
-        if self.sorter.is_none() && self.transcodings.needs_order(header.payload_type, payload) {
-            self.sorter = Some(Sorter::new(SorterLimits::SPEECH));
+        if self.reorder_buffer.is_none()
+            && self.transcodings.needs_order(header.payload_type, payload)
+        {
+            self.reorder_buffer = Some(ReorderBuffer::new(ReorderLimits::SPEECH));
         }
-        let Some(sorter) = &mut self.sorter else { return smallvec![Sorted::Next(input)] };
+        let Some(reorder_buffer) = &mut self.reorder_buffer else {
+            return smallvec![Sorted::Next(input)];
+        };
         let mut ready = SortedInputs::new();
-        sorter.push(now, header.ssrc, header.sequence, input, |input| ready.push(input));
+        reorder_buffer.push(now, header.ssrc, header.sequence, input, |input| ready.push(input));
         self.note_pause(now, &ready);
         ready
     }
@@ -144,15 +156,15 @@ impl Lane {
 
     /// The time at which [`Lane::release`] must be called next.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let sorter = self.sorter.as_ref()?.deadline();
-        sorter.into_iter().chain(self.pause.map(|pause| pause.due)).min()
+        let reorder_buffer = self.reorder_buffer.as_ref()?.deadline();
+        reorder_buffer.into_iter().chain(self.pause.map(|pause| pause.due)).min()
     }
 
     /// The inputs that have waited long enough for a missing one, and the frames of a pause that are due.
     pub(super) fn release(&mut self, now: Instant) -> SortedInputs {
         let mut ready = SortedInputs::new();
-        if let Some(sorter) = &mut self.sorter {
-            sorter.expire(now, |input| ready.push(input));
+        if let Some(reorder_buffer) = &mut self.reorder_buffer {
+            reorder_buffer.expire(now, |input| ready.push(input));
         }
         self.note_pause(now, &ready);
         while let Some(Pause { due, frames_left }) = self.pause.take_if(|pause| pause.due <= now) {
@@ -167,15 +179,15 @@ impl Lane {
     /// All inputs that wait for a missing one.
     pub(super) fn flush(&mut self) -> SortedInputs {
         let mut ready = SortedInputs::new();
-        if let Some(sorter) = &mut self.sorter {
-            sorter.flush(&mut |input| ready.push(input));
+        if let Some(reorder_buffer) = &mut self.reorder_buffer {
+            reorder_buffer.flush(&mut |input| ready.push(input));
         }
         ready
     }
 
-    pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
+    pub(super) fn job(&self, now: Instant, side_id: SideId, input: Input) -> Job {
         let Lane { number: lane, mode_request, .. } = *self;
-        Job { queued: now, place, lane, transcoder: self.transcoder.clone(), mode_request, input }
+        Job { queued: now, side_id, lane, transcoder: self.transcoder.clone(), mode_request, input }
     }
 }
 
@@ -183,7 +195,7 @@ impl Lane {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) queued: Instant,
-    place: SideId,
+    side_id: SideId,
     lane: u32,
     transcoder: Arc<Mutex<Transcoder>>,
     mode_request: Option<u8>,
@@ -194,7 +206,7 @@ pub(crate) struct Job {
 #[derive(Debug)]
 pub(crate) struct Done {
     /// The side that the packet came from.
-    pub(in crate::engine) place: SideId,
+    pub(in crate::engine) side_id: SideId,
     pub(super) lane: u32,
     pub(super) pieces: Pieces,
 }
@@ -202,8 +214,8 @@ pub(crate) struct Done {
 impl Job {
     /// A number that is the same for all jobs of a direction, and differs between directions.
     pub(crate) fn spread(&self) -> usize {
-        let mixed = self.place.session.0.wrapping_mul(0xd6e8_feb8_6659_fd93) >> 40;
-        usize::try_from(mixed).unwrap_or(0) + slot(self.place.side)
+        let mixed = self.side_id.session.0.wrapping_mul(0xd6e8_feb8_6659_fd93) >> 40;
+        usize::try_from(mixed).unwrap_or(0) + slot(self.side_id.side)
     }
 
     /// Whether the job needs a codec.
@@ -241,7 +253,7 @@ impl Job {
             }
             Input::Removed(header) => smallvec![Piece::Removed(transcoder.pass(header))],
         };
-        Done { place: self.place, lane: self.lane, pieces }
+        Done { side_id: self.side_id, lane: self.lane, pieces }
     }
 
     /// Drops the packet on a worker that is behind. It is not concealed, which would cost as much as
@@ -255,7 +267,7 @@ impl Job {
 
     /// Drops the packet, because its worker is behind.
     pub(crate) fn refuse(self) -> Done {
-        Done { place: self.place, lane: self.lane, pieces: smallvec![Piece::Late] }
+        Done { side_id: self.side_id, lane: self.lane, pieces: smallvec![Piece::Late] }
     }
 }
 
@@ -282,8 +294,8 @@ impl Job {
         let formats = smallvec![Transcoding { from, to }];
         let lane = Lane::new(0, TranscodingPlan { formats, ..TranscodingPlan::default() });
         let header = Header { marker: false, payload_type: 8, sequence: 0, timestamp: 0, ssrc: 1 };
-        let place = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };
-        lane.job(queued, place, Input::Audio(rtp::build(header, &[0xd5; 160])))
+        let side_id = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };
+        lane.job(queued, side_id, Input::Audio(rtp::build(header, &[0xd5; 160])))
     }
 }
 

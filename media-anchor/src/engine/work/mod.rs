@@ -39,7 +39,7 @@ use crate::rtp;
 use crate::stats::DropReason;
 pub(super) use context::StreamContext;
 use gateway::Gateway;
-pub(crate) use gateway::{FaxOrder, FaxStep};
+pub(crate) use gateway::{FaxCommand, FaxStep};
 use inlet::Inlet;
 use lane::Piece;
 pub(crate) use lane::{Done, Job};
@@ -369,7 +369,7 @@ impl Work {
     /// Handles a worker's result for a packet.
     pub(super) fn done(&mut self, context: &mut StreamContext, done: Done) {
         let Some(done) = self.taps.done(context, done) else { return };
-        let side = done.place.side;
+        let side = done.side_id.side;
         // The transcoding may have changed meanwhile.
         if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
             self.deliver(context, side, done.pieces);

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits, ToneProbe};
+use media_dsp::{DtmfEvent, EventReader, Header, ReorderBuffer, ReorderLimits, Sorted, ToneProbe};
 use media_types::{Digit, DtmfForm, EventFormat, Processing};
 
 use super::inlet::event_format;
@@ -45,7 +45,7 @@ pub(super) enum Screened {
 /// [`Screen::deadline`].
 pub(super) struct Screen {
     stage: Stage,
-    sorter: Sorter<Vec<u8>>,
+    reorder_buffer: ReorderBuffer<Vec<u8>>,
     /// The packets that wait for the audio after them.
     held: VecDeque<Held>,
     digits: VecDeque<Digit>,
@@ -95,7 +95,7 @@ impl Screen {
     pub(super) fn new(now: Instant) -> Screen {
         Screen {
             stage: Stage::Collecting { since: now },
-            sorter: Sorter::new(SorterLimits::SPEECH),
+            reorder_buffer: ReorderBuffer::new(ReorderLimits::SPEECH),
             held: VecDeque::new(),
             digits: VecDeque::new(),
             probe: ToneProbe::default(),
@@ -118,7 +118,7 @@ impl Screen {
 
     /// Whether nothing secret can come any more, and no packet waits.
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        self.has_rested(now) && self.held.is_empty() && self.sorter.deadline().is_none()
+        self.has_rested(now) && self.held.is_empty() && self.reorder_buffer.deadline().is_none()
     }
 
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
@@ -128,14 +128,18 @@ impl Screen {
         };
         let reader = self.reader.as_ref().and_then(|(_, reader)| reader.deadline());
         let held = self.held.front().map(|held| held.until);
-        [rest, reader, held, self.tone_until, self.sorter.deadline()].into_iter().flatten().min()
+        [rest, reader, held, self.tone_until, self.reorder_buffer.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Takes a packet of the endpoint that `from` describes.
     pub(super) fn push(&mut self, now: Instant, from: &Processing, header: Header, packet: &[u8]) {
         let mut ready = Vec::new();
         let packet = rtp::copy(packet);
-        self.sorter.push(now, header.ssrc, header.sequence, packet, |sorted| ready.push(sorted));
+        self.reorder_buffer
+            .push(now, header.ssrc, header.sequence, packet, |sorted| ready.push(sorted));
         ready.into_iter().for_each(|sorted| self.judge(now, from, sorted));
     }
 
@@ -163,7 +167,7 @@ impl Screen {
 
     fn expire(&mut self, now: Instant, from: &Processing) {
         let mut ready = Vec::new();
-        self.sorter.expire(now, |sorted| ready.push(sorted));
+        self.reorder_buffer.expire(now, |sorted| ready.push(sorted));
         ready.into_iter().for_each(|sorted| self.judge(now, from, sorted));
         if let Some(key) = self.reader.as_mut().and_then(|(_, reader)| reader.expire(now)) {
             self.collect(key);
@@ -215,8 +219,8 @@ impl Screen {
         let formats = Vec::from_iter(from.formats.iter().copied().chain(transcoded));
         let mut keys = Vec::new();
         let audio = rtp::codec_of(&formats, header.payload_type).and_then(|codec| {
-            let place = (header.timestamp, follows_loss);
-            self.probe.listen(codec, place, payload, |key| keys.push(key)).ok()
+            let position = (header.timestamp, follows_loss);
+            self.probe.listen(codec, position, payload, |key| keys.push(key)).ok()
         });
         self.tones(now, from, keys);
         let takes_new_digits = self.takes_new_digits(now, from);

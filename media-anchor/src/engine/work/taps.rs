@@ -13,7 +13,7 @@ use super::copy::{COPY_LANE, Copier};
 use super::inlet::event_format;
 use super::lane::Done;
 use crate::ids::slot;
-use crate::record::{FileId, Order, Step};
+use crate::record::{FileId, RecordCommand, Step};
 
 #[derive(Default)]
 pub(super) struct Taps {
@@ -59,7 +59,7 @@ impl Taps {
                 let mut formats = processing.formats.clone();
                 formats.extend(processing.convert.iter().map(|transcoding| transcoding.from));
                 let comfort_noise = processing.comfort_noise;
-                order(context, file, Step::Formats { side, formats, comfort_noise });
+                command(context, file, Step::Formats { side, formats, comfort_noise });
             }
             self.set_copiers(side, processing);
             let tap = &mut self.sides[slot(side)];
@@ -72,10 +72,10 @@ impl Taps {
                 Some(paused) if paused == open.paused => {}
                 Some(paused) => {
                     open.paused = paused;
-                    order(context, open.id, Step::Pause(paused));
+                    command(context, open.id, Step::Pause(paused));
                 }
                 None => {
-                    order(context, open.id, Step::Finish);
+                    command(context, open.id, Step::Finish);
                     return false;
                 }
             }
@@ -109,7 +109,7 @@ impl Taps {
         let id = FileId::new(context.services.next_file());
         let (session, shard) = (context.session.id, context.session.shard);
         let codec = processing.formats.first().map_or(AudioCodec::Pcmu, |format| format.codec);
-        order(context, id, Step::Open { session, shard, name: name.clone(), codec });
+        command(context, id, Step::Open { session, shard, name: name.clone(), codec });
         self.files.push(OpenFile { id, name: name.clone(), paused: false });
         id
     }
@@ -130,7 +130,7 @@ impl Taps {
             return tap.copiers.iter_mut().for_each(|copier| copier.event(context, format, packet));
         }
         if let Some(file) = tap.file {
-            order(context, file, Step::Tapped { side, packet: packet.to_vec() });
+            command(context, file, Step::Tapped { side, packet: packet.to_vec() });
         }
         tap.copiers.iter_mut().for_each(|copier| copier.audio(context, packet));
     }
@@ -141,7 +141,7 @@ impl Taps {
             return Some(done);
         }
         // A pause may have ended the copy meanwhile.
-        let mut copiers = self.sides[slot(done.place.side)].copiers.iter();
+        let mut copiers = self.sides[slot(done.side_id.side)].copiers.iter();
         if let Some(copier) = copiers.find(|copier| copier.has_lane(done.lane)) {
             copier.send(context, done.pieces);
         }
@@ -160,10 +160,10 @@ impl Taps {
     ) {
         let Some(file) = self.file(to).or(self.file(to.other())) else { return };
         let step = Step::Played { to, codec, payload: payload.to_vec() };
-        context.outputs.push_back(Output::Record(Order { file, at: due, step }));
+        context.outputs.push_back(Output::Record(RecordCommand { file, at: due, step }));
     }
 }
 
-fn order(context: &mut StreamContext, file: FileId, step: Step) {
-    context.outputs.push_back(Output::Record(Order { file, at: context.now, step }));
+fn command(context: &mut StreamContext, file: FileId, step: Step) {
+    context.outputs.push_back(Output::Record(RecordCommand { file, at: context.now, step }));
 }

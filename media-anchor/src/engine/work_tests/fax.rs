@@ -16,7 +16,7 @@ fn faxing() -> Processing {
 
 impl Call {
     fn fax_steps(&mut self) -> Vec<FaxStep> {
-        self.bench.fax_orders.drain(..).map(|order| order.step).collect()
+        self.bench.fax_commands.drain(..).map(|command| command.step).collect()
     }
 
     fn make(&mut self, made: media_fax::Output<'_>) {

@@ -54,7 +54,7 @@ impl Gathering {
 
     /// The packets of A that the other side, the recorder and the file have got.
     fn outputs(&mut self) -> [Vec<Vec<u8>>; 3] {
-        [self.call.heard(Side::B), self.call.copies(), self.call.orders().1]
+        [self.call.heard(Side::B), self.call.copies(), self.call.commands().1]
     }
 
     /// Checks that nothing has a trace of the digit, and everything has some speech.

@@ -33,10 +33,10 @@ fn copied(format: AudioFormat, copy: RecorderCopy) -> Call {
 
 impl Call {
     /// Takes the orders for writers. Returns what happened to files, and the packets of side A.
-    pub(super) fn orders(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
+    pub(super) fn commands(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
         let (mut steps, mut packets) = (Vec::new(), Vec::new());
-        for order in self.bench.orders.drain(..) {
-            match order.step {
+        for command in self.bench.commands.drain(..) {
+            match command.step {
                 Step::Open { name, .. } => steps.push(format!("open {name}")),
                 Step::Pause(paused) => steps.push(format!("pause {paused}")),
                 Step::Finish => steps.push("finish".to_owned()),
@@ -81,10 +81,10 @@ fn a_recorded_call_stays_in_a_kernel_that_copies_and_a_pause_changes_no_flow() {
     let mut call = Call::talking(to_file("a.wav", false), to_file("a.wav", false));
     call.run(1_000);
     assert!(call.is_in_kernel());
-    let file = call.bench.orders[0].file;
+    let file = call.bench.commands[0].file;
     let taps = call.kernel.map(|flow| flow.unwrap().0.tap);
     assert_eq!(taps, Side::BOTH.map(|side| Some(file.tap(side))));
-    let (steps, packets) = call.orders();
+    let (steps, packets) = call.commands();
     assert_eq!(steps, ["open a.wav"]);
     assert_eq!(packets.len() as u64 + call.kernel[0].unwrap().1.packets, 50, "none is missed");
     for paused in [true, false] {
@@ -92,9 +92,9 @@ fn a_recorded_call_stays_in_a_kernel_that_copies_and_a_pause_changes_no_flow() {
         assert!(call.is_in_kernel());
     }
     call.process(Side::A, speaking(PCMA));
-    assert_eq!(call.orders().0, ["pause true", "pause false"]);
+    assert_eq!(call.commands().0, ["pause true", "pause false"]);
     call.process(Side::B, speaking(PCMA));
-    assert_eq!(call.orders().0, ["finish"]);
+    assert_eq!(call.commands().0, ["finish"]);
     call.run(500);
     assert_eq!(call.kernel.map(|flow| flow.unwrap().0.tap), [None; 2]);
 }
@@ -106,11 +106,11 @@ fn userspace_taps_if_the_kernel_cannot_copy() {
     Side::BOTH.into_iter().for_each(|side| call.process(side, to_file("a.wav", false)));
     call.run(1_000);
     assert!(call.stays(UserspaceReason::Tap));
-    assert_eq!(call.orders().1, call.heard(Side::B));
+    assert_eq!(call.commands().1, call.heard(Side::B));
     let held = Remote { sends: false, ..remote(endpoint(Side::A), Latch::Auto) };
     call.bench.signal(Side::A, &held);
     call.run(100);
-    assert_eq!(call.orders().1.len(), 0, "what nobody hears is not recorded");
+    assert_eq!(call.commands().1.len(), 0, "what nobody hears is not recorded");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn each_file_is_finished_once_however_it_ends() {
         call.run(500);
         call.bench.command(end);
         call.bench.command(Command::Close { id });
-        assert_eq!(call.orders().0, ["open a.wav", "open b.wav", "finish", "finish"]);
+        assert_eq!(call.commands().0, ["open a.wav", "open b.wav", "finish", "finish"]);
     }
 }
 
@@ -206,7 +206,7 @@ fn a_prompt_reaches_the_file_but_not_the_recorder() {
     let play = Some(Play { sound: "beep".into(), began_ms, repeat: false, mode });
     call.process(Side::B, Processing { play, ..to_file("a.wav", false) });
     call.run(600);
-    let played = call.bench.orders.iter().filter_map(|order| match &order.step {
+    let played = call.bench.commands.iter().filter_map(|command| match &command.step {
         Step::Played { to: Side::B, codec: AudioCodec::Pcma, payload } => {
             Some(rtp::build(Header { payload_type: 8, ..Header::default() }, payload))
         }
@@ -231,7 +231,7 @@ fn collected_digits_reach_neither_file_nor_recorder() {
             }
             call.run(400);
             assert_eq!(call.reported(), [(Side::A, '5')]);
-            let (copies, (_, in_file)) = (call.copies(), call.orders());
+            let (copies, (_, in_file)) = (call.copies(), call.commands());
             let has_event = headers(&copies).iter().any(|header| header.payload_type == 101);
             assert_eq!(has_event || five_ms(&copies) > 0, heard, "{form:?} {dtmf_use:?}");
             assert_eq!(five_ms(&in_file) > 0, heard && form == DtmfForm::Inband);

@@ -16,7 +16,7 @@ const TIMESTAMP: usize = 12;
 const SEQUENCE: usize = 16;
 const LOST: usize = 20;
 const JITTER: usize = 24;
-const ORDERS: usize = 27;
+const FLAGS: usize = 27;
 const TAP: usize = 28;
 const FROM_SSRC: usize = 32;
 const TO_SSRC: usize = 36;
@@ -24,7 +24,7 @@ const TIMESTAMP_OFFSET: usize = 40;
 const SEQUENCE_OFFSET: usize = 44;
 const DIGITS: usize = 52;
 
-/// The bits of `orders`.
+/// The bits of `flags`.
 const RENUMBER: u8 = 1;
 const LEAVE_RTCP: u8 = 2;
 
@@ -33,15 +33,15 @@ pub(super) fn encode(action: &Action) -> [u8; AUDIO] {
     let mut audio = [0; AUDIO];
     let mut put = |at: usize, bytes: &[u8]| audio[at..at + bytes.len()].copy_from_slice(bytes);
     put(TAP, &action.tap.to_ne_bytes());
-    let mut orders = if action.leaves_rtcp { LEAVE_RTCP } else { 0 };
+    let mut flags = if action.leaves_rtcp { LEAVE_RTCP } else { 0 };
     if let Some(renumbering) = action.renumbering {
-        orders |= RENUMBER;
+        flags |= RENUMBER;
         put(FROM_SSRC, &renumbering.from_ssrc.to_ne_bytes());
         put(TO_SSRC, &renumbering.to_ssrc.to_ne_bytes());
         put(TIMESTAMP_OFFSET, &renumbering.timestamp.to_ne_bytes());
         put(SEQUENCE_OFFSET, &renumbering.sequence.to_ne_bytes());
     }
-    put(ORDERS, &[orders]);
+    put(FLAGS, &[flags]);
     audio
 }
 
@@ -64,7 +64,7 @@ fn last(audio: &[u8; AUDIO]) -> Option<LastPacket> {
         timestamp: u32::from_ne_bytes(field(audio, TIMESTAMP)),
         at: KernelClock::now()?.instant(ns),
     };
-    if audio[ORDERS] & RENUMBER == 0 {
+    if audio[FLAGS] & RENUMBER == 0 {
         return Some(received);
     }
     Some(received.renumbered(Renumbering {

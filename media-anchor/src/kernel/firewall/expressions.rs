@@ -53,7 +53,7 @@ impl Names {
 
     fn expression(&mut self, name: &[u8], attrs: Attrs<'_>) -> Option<Vec<Expr>> {
         let expr = match name {
-            // Counters and logs do not change the fate of a packet.
+            // Counters and logs do not change the verdict on a packet.
             b"counter" | b"log" | b"last" => return Some(Vec::new()),
             b"match" => return Some(extension(attrs)?.as_match()),
             b"target" => return Some(extension(attrs)?.as_target()),

@@ -152,9 +152,9 @@ impl Elements {
     }
 
     /// The map of each operation: where to add an element, or where to delete it.
-    fn places(&self, ops: &[Op]) -> Vec<Map> {
+    fn target_maps(&self, ops: &[Op]) -> Vec<Map> {
         let mut common = self.common;
-        let place = |op: &Op| match op {
+        let map_of = |op: &Op| match op {
             Op::Delete(key) => self.map_of(key),
             Op::Add(element) => {
                 let map = Map::of(element, common < self.common_max);
@@ -162,14 +162,15 @@ impl Elements {
                 map
             }
         };
-        ops.iter().map(place).collect()
+        ops.iter().map(map_of).collect()
     }
 
     /// Records the positions of elements after a transaction.
-    fn note(&mut self, ops: &[Op], places: &[Map], result: Result<(), CommitError>) {
+    fn note(&mut self, ops: &[Op], target_maps: &[Map], result: Result<(), CommitError>) {
         match result {
             Ok(()) => {
-                let mut all: Vec<(&Op, Map)> = ops.iter().zip(places.iter().copied()).collect();
+                let mut all: Vec<(&Op, Map)> =
+                    ops.iter().zip(target_maps.iter().copied()).collect();
                 // The kernel deletes before it adds, so an element that is deleted and added again
                 // exists.
                 all.sort_by_key(|(op, _)| matches!(op, Op::Add(_)));
@@ -208,10 +209,10 @@ impl Elements {
         if ops.is_empty() {
             return Ok(());
         }
-        let places = self.places(ops);
-        let result = self.transact(ops, &places, done);
+        let target_maps = self.target_maps(ops);
+        let result = self.transact(ops, &target_maps, done);
         let full = matches!(result, Err(CommitError { fault: Fault::Full, .. }));
-        if full && self.common < self.common_max && places.contains(&Map::Common) {
+        if full && self.common < self.common_max && target_maps.contains(&Map::Common) {
             // The first map is fuller than recorded.
             self.common = self.common_max;
             return self.commit(ops, done);
@@ -219,14 +220,14 @@ impl Elements {
         result
     }
 
-    /// Executes a transaction on the maps in `places`.
+    /// Executes a transaction on the maps in `target_maps`.
     fn transact(
         &mut self,
         ops: &[Op],
-        places: &[Map],
+        target_maps: &[Map],
         done: &mut Vec<Option<Counters>>,
     ) -> Result<(), CommitError> {
-        let (begin, sent) = self.write_transaction(ops, places);
+        let (begin, sent) = self.write_transaction(ops, target_maps);
         self.socket.send(&self.buf).map_err(fault)?;
         let at = done.len();
         done.resize(at + ops.len(), None);
@@ -235,13 +236,13 @@ impl Elements {
             done.truncate(at);
             self.socket.drain();
         }
-        self.note(ops, places, result);
+        self.note(ops, target_maps, result);
         result
     }
 
     /// Writes the transaction into the buffer. Returns the sequence number of its beginning, and
     /// its messages.
-    fn write_transaction(&mut self, ops: &[Op], places: &[Map]) -> (u32, Vec<Sent>) {
+    fn write_transaction(&mut self, ops: &[Op], target_maps: &[Map]) -> (u32, Vec<Sent>) {
         self.buf.clear();
         let begin = self.socket.next_seq();
         self.buf.message(NFNL_MSG_BATCH_BEGIN, NLM_F_REQUEST, begin, &BATCH);
@@ -251,7 +252,7 @@ impl Elements {
         let kinds = [false, true].into_iter().flat_map(|add| Map::ALL.map(|map| (add, map)));
         for (add, map) in kinds {
             let of_kind = |(i, op): &(usize, &Op)| {
-                matches!(op, Op::Add(_)) == add && places.get(*i) == Some(&map)
+                matches!(op, Op::Add(_)) == add && target_maps.get(*i) == Some(&map)
             };
             let chosen: Vec<(usize, &Op)> = ops.iter().enumerate().filter(of_kind).collect();
             for chunk in chosen.chunks(PER_MESSAGE) {

@@ -1,4 +1,4 @@
-//! The way of a relay thread's packets past the kernel's IP and UDP stack.
+//! The path of a relay thread's packets past the kernel's IP and UDP stack.
 //!
 //! The stack still decides. Each second one packet of each direction takes it, and clears the way for
 //! those that follow:
@@ -247,7 +247,7 @@ impl Bypass {
         }
         self.is_in_use = true;
         self.epoch += u64::from(self.routes.has_changed());
-        self.choose_ways(now, batch, transmits);
+        self.choose_send_paths(now, batch, transmits);
         let mut bypassed = 0;
         while let Some(priority) = self.direct.first().map(|direct| direct.priority) {
             bypassed += self.send_direct(priority, batch, transmits);
@@ -302,19 +302,19 @@ impl Bypass {
     }
 
     /// Divides the datagrams into `direct` and `stacked`, and writes the headers of the former.
-    fn choose_ways(&mut self, now: Instant, batch: &mut Batch, transmits: &[Transmit]) {
+    fn choose_send_paths(&mut self, now: Instant, batch: &mut Batch, transmits: &[Transmit]) {
         let silenced = silenced(now);
         for (nth, transmit) in transmits.iter().enumerate() {
             let may_bypass =
                 !transmit.to.ip().is_loopback() && !silenced.contains(&transmit.from.ip());
-            let way = match peer(&mut self.slots, transmit.by) {
-                Some(peer) if may_bypass => peer.way(now, self.epoch, transmit),
+            let send_path = match peer(&mut self.slots, transmit.by) {
+                Some(peer) if may_bypass => peer.send_path(now, self.epoch, transmit),
                 Some(_) | None => SendPath::Stack,
             };
-            let exit = match way {
+            let exit = match send_path {
                 SendPath::Direct(exit) => exit,
                 SendPath::Stack | SendPath::Echoed => {
-                    self.stacked.push((nth, matches!(way, SendPath::Echoed)));
+                    self.stacked.push((nth, matches!(send_path, SendPath::Echoed)));
                     continue;
                 }
             };

@@ -18,7 +18,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// for a checksum that looks wrong, and only the stack learns of that.
 const DAMAGED_MAX: u8 = 3;
 
-/// The way of a datagram that leaves.
+/// The path of a datagram that leaves.
 pub(super) enum SendPath<'p> {
     Direct(&'p Exit),
     Stack,
@@ -61,7 +61,12 @@ impl Peer {
 
     /// Once a datagram to the peer has taken the stack, all later ones do until the next echo. So a
     /// batch keeps their order if its direct datagrams leave first.
-    pub(super) fn way(&mut self, now: Instant, epoch: u64, transmit: &Transmit) -> SendPath<'_> {
+    pub(super) fn send_path(
+        &mut self,
+        now: Instant,
+        epoch: u64,
+        transmit: &Transmit,
+    ) -> SendPath<'_> {
         if let Some(exit) = self.exit.as_ref().filter(|e| now < e.until && e.epoch == epoch) {
             // The answers to other ICE candidates must not displace the peer.
             if exit.to != transmit.to {

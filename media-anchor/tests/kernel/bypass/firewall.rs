@@ -31,7 +31,7 @@ impl Bed {
     fn add_rule(&mut self, line: &str) {
         self.until_bypassed();
         run(&self.net.sbc, line);
-        self.until("the rule is found", |bed| bed.anchor.userspace_path().way == "stack");
+        self.until("the rule is found", |bed| bed.anchor.userspace_path().backend == "stack");
         // The relay thread ends its clearances when it wakes.
         self.exchange();
     }
@@ -120,7 +120,7 @@ fn the_status_names_a_rule_that_was_there_at_the_start() {
     for (line, words) in cases {
         let Some(bed) = Bed::auto(test, V4, &line) else { return };
         let path = bed.anchor.userspace_path();
-        assert!(path.way == "stack" && path.reason.contains(words), "{line}: {path:?}");
+        assert!(path.backend == "stack" && path.reason.contains(words), "{line}: {path:?}");
     }
 }
 
@@ -151,7 +151,7 @@ fn our_own_tables_and_rules_that_miss_no_packet_leave_the_bypass_on() {
     };
     let Some(mut bed) = Bed::of(test, V4, BypassMode::Auto, prepare) else { return };
     bed.until_bypassed();
-    assert_eq!(bed.anchor.userspace_path().way, "bypass");
+    assert_eq!(bed.anchor.userspace_path().backend, "bypass");
     bed.assert_counts_all(Bed::counted);
 }
 
@@ -180,5 +180,5 @@ fn an_ordinary_firewall_leaves_the_bypass_on_and_a_ban_in_it_stops_a_stream() {
         bed.counted() > 0
     });
     bed.assert_silent(A);
-    assert_eq!(bed.anchor.userspace_path().way, "bypass");
+    assert_eq!(bed.anchor.userspace_path().backend, "bypass");
 }

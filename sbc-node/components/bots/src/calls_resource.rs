@@ -8,7 +8,7 @@ use sbc_bot_types::{
 };
 use sbc_files::time::unix_ms;
 use sbc_http::Url;
-use sbc_table::RowNews;
+use sbc_table::RowUpdates;
 
 use crate::bot::Bot;
 use crate::gateway::Gateway;
@@ -186,7 +186,7 @@ impl Gateway {
         if row.status.is_final() {
             return Ok(row.resource(&bot.settings, call));
         }
-        if !self.ledger.order(&key, &update) {
+        if !self.ledger.request_update(&key, &update) {
             return Err(unavailable("too many calls are being updated"));
         }
         let is_stored = |rows: &State| rows.updates.get(&key).is_some_and(|it| it.id == id);
@@ -206,9 +206,9 @@ impl Gateway {
         Ok(row.resource(&bot.settings, call))
     }
 
-    /// Takes the news of the [ledger](Gateway::ledger), and makes the calls that other nodes ask for.
-    pub fn take_rows(self: &Arc<Self>, news: &RowNews) {
-        for (key, Delegation { node, until_ms, call, .. }) in self.ledger.take(news) {
+    /// Takes the updates of the [ledger](Gateway::ledger), and makes the calls that other nodes ask for.
+    pub fn take_rows(self: &Arc<Self>, updates: &RowUpdates) {
+        for (key, Delegation { node, until_ms, call, .. }) in self.ledger.take(updates) {
             let bot = row::parts_of(&key).and_then(|(_, trunk)| self.bot_of(trunk));
             let (Some(bot), Some(call), true) = (bot, call, unix_ms() < until_ms) else { continue };
             let gateway = Arc::clone(self);
@@ -309,7 +309,7 @@ mod tests {
             assert_eq!((&*row.to, &*headers["X-A"]), ("sip:a@b:5080", "1"));
             let done = Delegation { call: None, reply: Some(Ok("made".to_owned())), ..asked };
             let changes = vec![(write.name, Some(done.encode()))];
-            gateway.take_rows(&RowNews { changes, ..RowNews::default() });
+            gateway.take_rows(&RowUpdates { changes, ..RowUpdates::default() });
         };
         let creating = create(format!("To=sip:a@b:5080?X-A=1&From=1&Other={long}"));
         assert_eq!(tokio::join!(creating, other_node).0, Ok("made".to_owned()));

@@ -12,7 +12,7 @@ use crate::calls::{Inbox, Mail};
 use crate::link::Link;
 use crate::sbc::{Path, Sbc};
 use crate::script_worker::ScriptWorker;
-use crate::session::{Brief, Input, Note, Output, ScriptEvent, Session};
+use crate::session::{ConsultationRequest, Input, Note, Output, ScriptEvent, Session};
 
 /// The packets of the relay that are read for one frame.
 const PACKETS_MAX: usize = 64;
@@ -22,8 +22,13 @@ const TURN: Duration = Duration::from_millis(5);
 
 /// The other calls of the gateway.
 pub(crate) trait Others: Send + Sync {
-    /// Begins the briefing for the call that has this path.
-    fn brief(self: Arc<Self>, bot: Arc<Bot>, path: Path, brief: Box<Brief>);
+    /// Begins the consultation call for the call that has this path.
+    fn start_consultation(
+        self: Arc<Self>,
+        bot: Arc<Bot>,
+        path: Path,
+        consultation_request: Box<ConsultationRequest>,
+    );
 
     fn pass_on(&self, note: Box<Note>);
 }
@@ -95,17 +100,17 @@ impl Driver {
                 Output::Sip(message) => self.sbc.send(self.path, message),
                 Output::Relay(track, address) => self.ports[track].connect(address),
                 Output::Rtp(packet) => self.ports[0].send(packet),
-                Output::Link(order) => {
-                    if let Some(event) = link.carry_out(order, &self.bot) {
+                Output::Link(command) => {
+                    if let Some(event) = link.carry_out(command, &self.bot) {
                         self.session.handle(Instant::now(), Input::Link(event));
                     }
                 }
-                Output::Brief(brief) => {
-                    Arc::clone(&self.others).brief(Arc::clone(&self.bot), self.path, brief)
-                }
+                Output::Consultation(consultation_request) => Arc::clone(&self.others)
+                    .start_consultation(Arc::clone(&self.bot), self.path, consultation_request),
                 Output::Note(note) => self.others.pass_on(note),
-                Output::Script(order) => {
-                    if let Some(event) = self.worker.as_mut().and_then(|it| it.carry_out(*order)) {
+                Output::Script(command) => {
+                    if let Some(event) = self.worker.as_mut().and_then(|it| it.carry_out(*command))
+                    {
                         self.session.handle(Instant::now(), Input::Script(Box::new(event)));
                     }
                 }

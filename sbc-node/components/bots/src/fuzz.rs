@@ -5,7 +5,7 @@ use sbc_bot_types::{BotProtocol, BotSettings, HostPattern, Tracks};
 use sbc_http::Url;
 use serde_json::Value;
 
-use crate::protocol::{self, Data, Order};
+use crate::protocol::{self, BotCommand, Data};
 use crate::script::forms::Fields;
 use crate::script::hosts::Hosts;
 use crate::script::verb::Verb;
@@ -25,13 +25,13 @@ pub fn fuzz_input(data: &[u8]) {
         let text = String::from_utf8_lossy(data).into_owned();
         for message in [Data::Text(text), Data::Binary(data.to_vec())] {
             match messages.read(message) {
-                Ok(Order::Audio(audio)) => assert!(audio.len() <= data.len()),
-                Ok(Order::Mark(mark)) => {
+                Ok(BotCommand::Audio(audio)) => assert!(audio.len() <= data.len()),
+                Ok(BotCommand::Mark(mark)) => {
                     let reply = messages.mark(&mark);
                     assert!(serde_json::from_str::<serde::de::IgnoredAny>(&reply).is_ok());
                 }
-                Ok(Order::Clear | Order::Keys(_)) | Err(_) => {}
-                Ok(Order::Transfer(_) | Order::Cancel | Order::Accept) => {}
+                Ok(BotCommand::Clear | BotCommand::Keys(_)) | Err(_) => {}
+                Ok(BotCommand::Transfer(_) | BotCommand::Cancel | BotCommand::Accept) => {}
             }
         }
     }

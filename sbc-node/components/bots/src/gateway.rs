@@ -27,7 +27,9 @@ use crate::script::ledger::Ledger;
 use crate::script::row::{self, CallRow};
 use crate::script::speech::Speech;
 use crate::script_worker::ScriptWorker;
-use crate::session::{Brief, Budget, Note, Session, Setup, first_call, prepare_sounds, role};
+use crate::session::{
+    Budget, ConsultationRequest, Note, Session, Setup, first_call, prepare_sounds, role,
+};
 
 /// A dialog may be on no shard for a moment, and a call may need one to close its WebSocket.
 const ABSENT_MAX: Duration = Duration::from_millis(500);
@@ -78,7 +80,7 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// The rows of calls with scripts. They need a task that passes their writes on, and gives their news to
+    /// The rows of calls with scripts. They need a task that passes their writes on, and gives their updates to
     /// [`Gateway::take_rows`].
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
@@ -288,15 +290,16 @@ impl Gateway {
     }
 
     /// The error is the status for the bot.
-    async fn begin_briefing(
+    async fn begin_consultation(
         self: &Arc<Self>,
         bot: Arc<Bot>,
         path: Path,
-        brief: &Brief,
+        consultation_request: &ConsultationRequest,
     ) -> Result<(), u16> {
-        let new = self.sbc.new_call_beside(path, &brief.call).await.ok_or(503u16)?;
+        let new = self.sbc.new_call_beside(path, &consultation_request.call).await.ok_or(503u16)?;
         let (setup, ports) = self.prepare(&bot, new.id.clone(), Role::Party).ok_or(503u16)?;
-        let session = Session::briefing(Instant::now(), setup, &new, brief).map_err(|_| 400u16)?;
+        let session = Session::consultation(Instant::now(), setup, &new, consultation_request)
+            .map_err(|_| 400u16)?;
         let key: Arc<str> = new.call_id.into();
         let inbox = self.calls.lock().admit_outgoing(&key).ok_or(503u16)?;
         let (sbc, others) = (Arc::clone(&self.sbc), self.clone());
@@ -330,10 +333,15 @@ impl Gateway {
 }
 
 impl Others for Gateway {
-    fn brief(self: Arc<Self>, bot: Arc<Bot>, path: Path, brief: Box<Brief>) {
+    fn start_consultation(
+        self: Arc<Self>,
+        bot: Arc<Bot>,
+        path: Path,
+        consultation_request: Box<ConsultationRequest>,
+    ) {
         self.runtime.clone().spawn(async move {
-            if let Err(status) = self.begin_briefing(bot, path, &brief).await {
-                self.pass_on(Box::new(brief.failure(status)));
+            if let Err(status) = self.begin_consultation(bot, path, &consultation_request).await {
+                self.pass_on(Box::new(consultation_request.failure(status)));
             }
         });
     }

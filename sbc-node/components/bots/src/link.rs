@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::bot::{Bot, ConnectError, Socket};
 use crate::protocol::Data;
-use crate::session::{CloseCode, LinkEvent, LinkOrder, Loss};
+use crate::session::{CloseCode, LinkCommand, LinkEvent, Loss};
 use crate::stats::{Stats, count};
 
 /// The frames of audio that wait for a bot: 2 s of one track. The oldest one gives way.
@@ -46,30 +46,30 @@ pub(crate) enum Link {
 }
 
 impl Link {
-    pub(crate) fn carry_out(&mut self, order: LinkOrder, bot: &Arc<Bot>) -> Option<LinkEvent> {
-        match (order, &mut *self) {
-            (LinkOrder::Connect(handshake), _) => {
+    pub(crate) fn carry_out(&mut self, command: LinkCommand, bot: &Arc<Bot>) -> Option<LinkEvent> {
+        match (command, &mut *self) {
+            (LinkCommand::Connect(handshake), _) => {
                 let bot = Arc::clone(bot);
                 *self = Link::Connecting(Box::pin(async move {
                     Ok(Connection::new(bot.connect(&handshake).await?, &bot.health.stats))
                 }));
             }
-            (LinkOrder::Probe(handshake), _) => {
+            (LinkCommand::Probe(handshake), _) => {
                 let bot = Arc::clone(bot);
                 *self = Link::Probing(Box::pin(async move { bot.probe(&handshake).await }));
             }
-            (LinkOrder::Close(code), _) => {
+            (LinkCommand::Close(code), _) => {
                 if let Link::Open(connection) = std::mem::take(self) {
                     tokio::spawn(tokio::time::timeout(CLOSE_WITHIN, connection.close(code)));
                 }
             }
-            (LinkOrder::Audio(data), Link::Open(connection)) => {
+            (LinkCommand::Audio(data), Link::Open(connection)) => {
                 return connection.queue(data, true);
             }
-            (LinkOrder::Text(text), Link::Open(connection)) => {
+            (LinkCommand::Text(text), Link::Open(connection)) => {
                 return connection.queue(Data::Text(text), false);
             }
-            (LinkOrder::Ping, Link::Open(connection)) => {
+            (LinkCommand::Ping, Link::Open(connection)) => {
                 connection.outbox.push_front((Message::Ping(Bytes::new()), false));
             }
             (_, Link::Down | Link::Connecting(_) | Link::Probing(_)) => {}

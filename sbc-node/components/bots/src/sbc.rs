@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use media_types::InterfaceId;
 use sbc_bot_types::BotReport;
 
-/// The way by which a SIP message has come to the gateway, and by which its answer goes back.
+/// The path by which a SIP message has come to the gateway, and by which its answer goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Path {
     pub shard: usize,
@@ -17,7 +17,7 @@ pub struct Path {
     pub peer: SocketAddr,
 }
 
-/// The names and the way of a call that a bot is about to make.
+/// The names and the path of a call that a bot is about to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewCall {
     pub path: Path,

@@ -16,12 +16,12 @@ use crate::script::ledger::Ledger;
 use crate::script::row::{CallRow, Request, Update};
 use crate::script::speech::Speech;
 use crate::script::web::Web;
-use crate::session::{LinkOrder, ScriptEvent, ScriptOrder};
+use crate::session::{LinkCommand, ScriptCommand, ScriptEvent};
 use crate::stats::count;
 
 /// The pause before the second attempt of a callback whose server could not be reached.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The callbacks of one call that wait or are being sent, so that its script cannot take all places of its bot.
+/// The callbacks of one call that wait or are being sent, so that its script cannot take all permits of its bot.
 const CALLBACKS_MAX: usize = 32;
 
 pub(crate) struct ScriptWorker {
@@ -59,38 +59,38 @@ impl ScriptWorker {
         (worker, row)
     }
 
-    pub(crate) fn carry_out(&mut self, order: ScriptOrder) -> Option<ScriptEvent> {
+    pub(crate) fn carry_out(&mut self, command: ScriptCommand) -> Option<ScriptEvent> {
         let (bot, web) = (Arc::clone(&self.bot), Arc::clone(&self.callbacks.web));
-        match order {
-            ScriptOrder::Fetch(mut request) => {
+        match command {
+            ScriptCommand::Fetch(mut request) => {
                 self.job = Some(Box::pin(async move {
                     let verbs = web.document(&mut request).await;
                     *bot.health.webhook_failure.lock() = verbs.as_ref().err().map(Fault::in_full);
                     ScriptEvent::Fetched(verbs, request.cookies)
                 }));
             }
-            ScriptOrder::Load(clip) => {
+            ScriptCommand::Load(clip) => {
                 let speech = self.speech.clone();
                 self.job = Some(Box::pin(async move {
                     ScriptEvent::Loaded(web.clip(clip, speech.as_deref()).await)
                 }));
             }
-            ScriptOrder::Abandon => self.job = None,
-            ScriptOrder::Notify(request) => self.callbacks.send(request),
-            ScriptOrder::Save(row) => self.ledger.save(&self.key, *row),
-            ScriptOrder::Leave => self.ledger.abandon(&self.key),
-            ScriptOrder::Link(id, order) => return self.order_link(id, order),
+            ScriptCommand::Abandon => self.job = None,
+            ScriptCommand::Notify(request) => self.callbacks.send(request),
+            ScriptCommand::Save(row) => self.ledger.save(&self.key, *row),
+            ScriptCommand::Leave => self.ledger.abandon(&self.key),
+            ScriptCommand::Link(id, command) => return self.command_link(id, command),
         }
         None
     }
 
-    fn order_link(&mut self, id: u32, order: LinkOrder) -> Option<ScriptEvent> {
-        if matches!(order, LinkOrder::Connect(_)) {
+    fn command_link(&mut self, id: u32, command: LinkCommand) -> Option<ScriptEvent> {
+        if matches!(command, LinkCommand::Connect(_)) {
             self.links.push((id, Link::default()));
         }
-        let is_last = matches!(order, LinkOrder::Close(_));
+        let is_last = matches!(command, LinkCommand::Close(_));
         let (_, link) = self.links.iter_mut().find(|(own, _)| *own == id)?;
-        let event = link.carry_out(order, &self.bot);
+        let event = link.carry_out(command, &self.bot);
         self.links.retain(|(own, _)| *own != id || !is_last);
         Some(ScriptEvent::Link(id, event?))
     }
@@ -142,25 +142,25 @@ impl ScriptWorker {
 pub(crate) struct Callbacks {
     bot: Arc<Bot>,
     web: Arc<Web>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     last: Option<JoinHandle<()>>,
 }
 
 impl Callbacks {
     pub(crate) fn new(bot: &Arc<Bot>, web: &Arc<Web>) -> Callbacks {
-        let places = Arc::new(Semaphore::new(CALLBACKS_MAX));
-        Callbacks { bot: Arc::clone(bot), web: Arc::clone(web), places, last: None }
+        let permits = Arc::new(Semaphore::new(CALLBACKS_MAX));
+        Callbacks { bot: Arc::clone(bot), web: Arc::clone(web), permits, last: None }
     }
 
     pub(crate) fn send(&mut self, request: Request) {
-        let place = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned();
-        let of_call = (!request.is_status_callback()).then(|| place(&self.places)).transpose();
-        let (Ok(of_call), Ok(of_bot)) = (of_call, place(&self.web.callbacks)) else {
+        let permit = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned();
+        let of_call = (!request.is_status_callback()).then(|| permit(&self.permits)).transpose();
+        let (Ok(of_call), Ok(of_bot)) = (of_call, permit(&self.web.callbacks)) else {
             return count(&self.bot.health.stats.callbacks_failed);
         };
         let (bot, web, former) = (Arc::clone(&self.bot), Arc::clone(&self.web), self.last.take());
         self.last = Some(tokio::spawn(async move {
-            let _places = (of_call, of_bot);
+            let _permits = (of_call, of_bot);
             if let Some(former) = former {
                 let _ = former.await;
             }

@@ -4,24 +4,24 @@ use std::time::Instant;
 
 use sbc_line_types::{Appearance, AppearanceState, Holder, LineUse, PhoneId};
 
-/// One holder's need for a key.
+/// One holder's need for an appearance.
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub(crate) holder: Holder,
     pub(crate) need: Need,
-    /// A holder that has lost its key gets no other: its phone would not know that one.
-    has_had_key: bool,
+    /// A holder that has lost its appearance gets no other: its phone would not know that one.
+    has_had_appearance: bool,
     /// The row lacks its last report. Only then may it replace what another node has written, so two nodes
     /// that both have a call do not take turns for ever.
-    is_news: bool,
+    is_new: bool,
 }
 
 #[derive(Debug)]
 pub(crate) enum Need {
     Call(u64, LineUse),
-    /// `key` is `None` if another node has granted the seizure.
+    /// `claimed` is `None` if another node has granted the seizure.
     Seizure {
-        key: Option<(u8, PhoneId)>,
+        claimed: Option<(u8, PhoneId)>,
         until: Instant,
     },
 }
@@ -44,18 +44,22 @@ impl Claim {
                     .or_else(|| seized((*phone)?, *wanted))
                     .or_else(|| seized((*phone)?, None))
             }
-            // A phone that has restarted seizes its key again.
-            Need::Seizure { key, .. } => key.and_then(|(index, phone)| seized(phone, Some(index))),
+            // A phone that has restarted seizes its appearance again.
+            Need::Seizure { claimed, .. } => {
+                claimed.and_then(|(index, phone)| seized(phone, Some(index)))
+            }
         }
     }
 
     fn idle_index(&self, row: &[Appearance]) -> Option<u8> {
         let is_idle = |index: &u8| row.iter().all(|it| it.index != *index);
         match &self.need {
-            Need::Call(_, LineUse { keys, wanted, .. }) => {
-                wanted.filter(|it| it <= keys).into_iter().chain(1..=*keys).find(is_idle)
-            }
-            Need::Seizure { key, .. } => key.map(|(index, _)| index).filter(is_idle),
+            Need::Call(_, LineUse { appearance_count, wanted, .. }) => wanted
+                .filter(|it| it <= appearance_count)
+                .into_iter()
+                .chain(1..=*appearance_count)
+                .find(is_idle),
+            Need::Seizure { claimed, .. } => claimed.map(|(index, _)| index).filter(is_idle),
         }
     }
 
@@ -65,8 +69,8 @@ impl Claim {
             Need::Call(call, used) => {
                 (Some(*call), used.state.or(before.filter(|it| it.is_held())), used.party.clone())
             }
-            Need::Seizure { key, .. } => {
-                (None, key.map(|(_, phone)| AppearanceState::Seized(phone)).or(before), None)
+            Need::Seizure { claimed, .. } => {
+                (None, claimed.map(|(_, phone)| AppearanceState::Seized(phone)).or(before), None)
             }
         };
         let state = state.unwrap_or(AppearanceState::Active);
@@ -99,13 +103,13 @@ impl Claims {
         match self.all.iter_mut().find(|claim| claim.holder == holder) {
             Some(claim) => {
                 claim.need = need;
-                claim.is_news = true;
+                claim.is_new = true;
             }
-            None => self.all.push(Claim { holder, need, has_had_key: false, is_news: true }),
+            None => self.all.push(Claim { holder, need, has_had_appearance: false, is_new: true }),
         }
     }
 
-    /// Leaves the holder's key to the node or the call in which it may go on.
+    /// Leaves the holder's appearance to the node or the call in which it may go on.
     pub(crate) fn forget(&mut self, holder: Holder) {
         self.all.retain(|claim| claim.holder != holder);
     }
@@ -129,23 +133,23 @@ impl Claims {
         self.released.retain(|holder| has(*holder));
         self.abandoned.retain(|appearance| row.contains(appearance));
         self.all.retain_mut(|claim| {
-            claim.has_had_key |= has(claim.holder);
-            let Need::Seizure { key, until } = claim.need else { return true };
-            let is_lost = !has(claim.holder) && (claim.has_had_key || key.is_none());
+            claim.has_had_appearance |= has(claim.holder);
+            let Need::Seizure { claimed, until } = claim.need else { return true };
+            let is_lost = !has(claim.holder) && (claim.has_had_appearance || claimed.is_none());
             !is_lost && until > now
         });
     }
 
     /// The row has all that was reported.
     pub(crate) fn are_written(&mut self) {
-        self.all.iter_mut().for_each(|claim| claim.is_news = false);
+        self.all.iter_mut().for_each(|claim| claim.is_new = false);
     }
 
     /// The row that this node wants in place of `row`, in the order of the indexes.
     pub(crate) fn wanted_row(&self, node: u64, row: &[Appearance]) -> Vec<Appearance> {
         let mut row = row.to_vec();
-        // A key passes to a successor before its former holder frees it.
-        for claim in self.all.iter().filter(|claim| !claim.has_had_key) {
+        // An appearance passes to a successor before its former holder frees it.
+        for claim in self.all.iter().filter(|claim| !claim.has_had_appearance) {
             if let Some(former) = claim.inherited(&row).and_then(|at| row.get_mut(at)) {
                 *former = claim.appearance(node, former.index, None);
             }
@@ -154,11 +158,11 @@ impl Claims {
         row.retain(|it| !self.abandoned.contains(it) || self.get(it.holder).is_some());
         for claim in &self.all {
             match row.iter_mut().find(|it| it.holder == claim.holder) {
-                Some(own) if claim.is_news || own.node == node => {
+                Some(own) if claim.is_new || own.node == node => {
                     *own = claim.appearance(node, own.index, Some(own.state));
                 }
                 Some(_) => {}
-                None if claim.has_had_key => {}
+                None if claim.has_had_appearance => {}
                 None => {
                     let index = claim.idle_index(&row);
                     row.extend(index.map(|index| claim.appearance(node, index, None)));

@@ -1,7 +1,7 @@
-//! The switchboard of shared lines: it gives each line key one holder in the cluster. It has no I/O.
+//! The switchboard of shared lines: it gives each appearance one holder in the cluster. It has no I/O.
 //!
 //! ```text
-//! shards ── reports of calls and seizures, questions ──▶ Switchboard ── compare-and-set ──▶ one row for each line
+//! shards ── reports of calls and seizures, queries ──▶ Switchboard ── compare-and-set ──▶ one row for each line
 //!        ◀─ the state of each line, replies ────────────             ◀─ the rows ─────────
 //! ```
 //!

@@ -1,4 +1,4 @@
-//! The machine of one node: it writes the rows that its claims need, replies to questions, and frees the keys
+//! The machine of one node: it writes the rows that its claims need, replies to queries, and frees the appearances
 //! that a node or a call has left behind.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_line_types::{
-    Appearance, Holder, LineCall, LineName, LineQuestion, LineReply, LineReport, SEIZURE,
+    Appearance, Holder, LineCall, LineName, LineQuery, LineReply, LineReport, SEIZURE,
 };
 use sbc_table::item_kinds::LINES;
-use sbc_table::{JsonRow, Kind, RowNews, Table, Write};
+use sbc_table::{JsonRow, Kind, RowUpdates, Table, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{Claims, Need};
@@ -25,10 +25,11 @@ const SEIZURE_MAX: Duration = SEIZURE.saturating_add(SEIZE_WITHIN);
 /// The pause after a write that has failed although no other node has written.
 const RETRY: Duration = Duration::from_millis(200);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// The time for which a key without a holder stays lit, so that the next node or call can report that holder.
+/// The time for which an appearance without a holder keeps its state, so that the next node or call can report
+/// that holder.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// The appearances of one line. A line whose keys are all idle has no row.
+/// The appearances of one line. A line whose appearances are all idle has no row.
 #[derive(Debug, Serialize, Deserialize)]
 struct LineRow {
     appearances: Arc<[Appearance]>,
@@ -57,9 +58,9 @@ pub struct Ticket {
 
 #[derive(Debug)]
 pub enum Input {
-    Rows(RowNews),
+    Rows(RowUpdates),
     Report(LineReport),
-    Question(Ticket, LineQuestion),
+    Query(Ticket, LineQuery),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -70,9 +71,9 @@ pub enum Output {
     Reply(Ticket, LineReply),
 }
 
-/// A question without a reply.
+/// A query without a reply.
 #[derive(Debug)]
-struct OpenQuestion {
+struct OpenQuery {
     ticket: Ticket,
     holder: Holder,
     until: Instant,
@@ -82,7 +83,7 @@ struct OpenQuestion {
 #[derive(Debug, Default)]
 struct LineWork {
     claims: Claims,
-    questions: Vec<OpenQuestion>,
+    queries: Vec<OpenQuery>,
     /// The row that the open write replaces.
     replaced: Option<Arc<[Appearance]>>,
     /// A write in place of this row has failed, and is not repeated before that time.
@@ -134,9 +135,9 @@ impl Switchboard {
     ) {
         for input in inputs {
             match input {
-                Input::Rows(news) => self.take_rows(now, &news),
+                Input::Rows(updates) => self.take_rows(now, &updates),
                 Input::Report(report) => self.take_report(now, report),
-                Input::Question(ticket, question) => self.take_question(now, ticket, question),
+                Input::Query(ticket, query) => self.take_query(now, ticket, query),
             }
         }
         while self.timers.first().is_some_and(|(at, _)| *at <= now) {
@@ -162,12 +163,12 @@ impl Switchboard {
         self.timers.first().map(|(at, _)| *at).into_iter().chain(self.next_sweep).min()
     }
 
-    /// The keys that are in use in the cluster.
+    /// The appearances that are in use in the cluster.
     pub fn appearances(&self) -> impl Iterator<Item = (&LineName, &Appearance)> {
         self.rows.iter().flat_map(|(line, row)| row.iter().map(move |it| (line, it)))
     }
 
-    /// Whether no key is in use, and nothing is left to do.
+    /// Whether no appearance is in use, and nothing is left to do.
     pub fn is_idle(&self) -> bool {
         self.rows.is_empty() && self.work.is_empty() && self.calls.is_empty()
     }
@@ -177,8 +178,8 @@ impl Switchboard {
         self.work.entry(line.clone()).or_default()
     }
 
-    fn take_rows(&mut self, now: Instant, news: &RowNews) {
-        for key in self.table.take(news).into_keys() {
+    fn take_rows(&mut self, now: Instant, updates: &RowUpdates) {
+        for key in self.table.take(updates).into_keys() {
             let row = self.table.get(&key).map(|row| row.appearances).unwrap_or_default();
             let line = LineName::from(key);
             if row.is_empty() {
@@ -189,7 +190,7 @@ impl Switchboard {
             self.changed.insert(line.clone());
             self.out.push_back(Output::Show(line, row));
         }
-        for (name, is_applied) in &news.written {
+        for (name, is_applied) in &updates.written {
             let Some(line) = self.table.key(name).map(LineName::from) else { continue };
             let work = self.work_on(&line);
             let replaced = work.replaced.take();
@@ -207,7 +208,7 @@ impl Switchboard {
             LineReport::Call(id, call) => self.take_call(id, call),
             LineReport::Renewed(line, holder) => {
                 let until = now + SEIZURE_MAX;
-                self.work_on(&line).claims.report(holder, Need::Seizure { key: None, until });
+                self.work_on(&line).claims.report(holder, Need::Seizure { claimed: None, until });
                 self.timers.insert((until, line));
             }
             LineReport::Released(line, holder) => self.work_on(&line).claims.release(holder),
@@ -241,21 +242,22 @@ impl Switchboard {
         }
     }
 
-    fn take_question(&mut self, now: Instant, ticket: Ticket, question: LineQuestion) {
-        let (line, holder, until) = match question {
-            LineQuestion::Seize { line, holder, phone, index } => {
-                let need = Need::Seizure { key: Some((index, phone)), until: now + SEIZURE_MAX };
+    fn take_query(&mut self, now: Instant, ticket: Ticket, query: LineQuery) {
+        let (line, holder, until) = match query {
+            LineQuery::Seize { line, holder, phone, index } => {
+                let need =
+                    Need::Seizure { claimed: Some((index, phone)), until: now + SEIZURE_MAX };
                 self.work_on(&line).claims.report(holder, need);
                 self.timers.insert((now + SEIZURE_MAX, line.clone()));
                 (line, holder, now + SEIZE_WITHIN)
             }
-            LineQuestion::Index { line, holder } => (line, holder, now + INDEX_WITHIN),
+            LineQuery::Index { line, holder } => (line, holder, now + INDEX_WITHIN),
         };
-        self.work_on(&line).questions.push(OpenQuestion { ticket, holder, until });
+        self.work_on(&line).queries.push(OpenQuery { ticket, holder, until });
         self.timers.insert((until, line));
     }
 
-    /// Gives up the keys whose holders have ended with their node, or after they had left their call.
+    /// Gives up the appearances whose holders have ended with their node, or after they had left their call.
     fn sweep(&mut self, now: Instant, cluster: &impl Cluster) {
         let known = take(&mut self.orphans);
         // Without a lease, the rows and the list of nodes may be old.
@@ -290,29 +292,29 @@ impl Switchboard {
             work.claims.compare(now, &row);
             wanted = Some(work.claims.wanted_row(self.node, &row));
         }
-        for question in take(&mut work.questions) {
-            let has = |row: &[Appearance]| row.iter().any(|it| it.holder == question.holder);
-            let claim = work.claims.get(question.holder);
+        for query in take(&mut work.queries) {
+            let has = |row: &[Appearance]| row.iter().any(|it| it.holder == query.holder);
+            let claim = work.claims.get(query.holder);
             let reply = if claim.is_some() && has(&row) {
                 LineReply::Granted
-            } else if !may_write || now >= question.until {
+            } else if !may_write || now >= query.until {
                 LineReply::Undecided
             } else if claim.is_some() && wanted.as_deref().is_some_and(|wanted| !has(wanted)) {
                 LineReply::Busy
             } else {
-                work.questions.push(question);
+                work.queries.push(query);
                 continue;
             };
             let is_seizure = claim.is_some_and(|it| matches!(it.need, Need::Seizure { .. }));
             if is_seizure && reply != LineReply::Granted {
-                work.claims.release(question.holder);
+                work.claims.release(query.holder);
             }
-            self.out.push_back(Output::Reply(question.ticket, reply));
+            self.out.push_back(Output::Reply(query.ticket, reply));
         }
         if work.replaced.is_none() {
             self.write(now, &line, &mut work, row, may_write);
         }
-        if !work.claims.is_empty() || !work.questions.is_empty() || work.replaced.is_some() {
+        if !work.claims.is_empty() || !work.queries.is_empty() || work.replaced.is_some() {
             self.work.insert(line, work);
         }
     }

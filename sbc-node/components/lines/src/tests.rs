@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 use sbc_line_types::AppearanceState::{Active, Alerting, Held, HeldPrivate, Progressing, Seized};
 use sbc_line_types::*;
-use sbc_table::{Memory, RowNews, Write};
+use sbc_table::{Memory, RowUpdates, Write};
 
 use super::*;
 
@@ -36,7 +36,7 @@ impl Cluster for Members {
 struct Node {
     board: Switchboard,
     writes: VecDeque<Write>,
-    news: VecDeque<RowNews>,
+    updates: VecDeque<RowUpdates>,
 }
 
 struct Nodes {
@@ -53,7 +53,7 @@ impl Nodes {
         let node = |id| Node {
             board: Switchboard::new(id),
             writes: VecDeque::new(),
-            news: VecDeque::new(),
+            updates: VecDeque::new(),
         };
         Nodes {
             now: Instant::now(),
@@ -82,15 +82,15 @@ impl Nodes {
         let Some(write) = self.all[at].writes.pop_front() else { return false };
         self.written += 1;
         self.log.write(0, write);
-        let news = self.log.news(0);
-        self.all[1 - at].news.push_back(RowNews { written: Vec::new(), ..news.clone() });
-        self.all[at].news.push_back(news);
+        let updates = self.log.updates(0);
+        self.all[1 - at].updates.push_back(RowUpdates { written: Vec::new(), ..updates.clone() });
+        self.all[at].updates.push_back(updates);
         true
     }
 
     fn inform(&mut self, at: usize) -> bool {
-        let Some(news) = self.all[at].news.pop_front() else { return false };
-        self.give(at, Some(Input::Rows(news)));
+        let Some(updates) = self.all[at].updates.pop_front() else { return false };
+        self.give(at, Some(Input::Rows(updates)));
         true
     }
 
@@ -117,14 +117,14 @@ impl Nodes {
         self.settle();
     }
 
-    fn ask(&mut self, at: usize, id: u64, question: LineQuestion) {
-        self.give(at, Some(Input::Question(Ticket { shard: 0, id }, question)));
+    fn ask(&mut self, at: usize, id: u64, query: LineQuery) {
+        self.give(at, Some(Input::Query(Ticket { shard: 0, id }, query)));
     }
 
     /// The number `id` is that of the seizure, of its phone and of its ticket.
     fn seize(&mut self, at: usize, id: u64, index: u8) {
         let (holder, phone) = (Holder(id), PhoneId(id));
-        self.ask(at, id, LineQuestion::Seize { line: LINE.into(), holder, phone, index });
+        self.ask(at, id, LineQuery::Seize { line: LINE.into(), holder, phone, index });
     }
 
     fn report(&mut self, at: usize, call: u64, used: LineUse) {
@@ -137,7 +137,7 @@ impl Nodes {
     }
 
     fn rings(&mut self, at: usize, id: u64) {
-        self.ask(at, id, LineQuestion::Index { line: LINE.into(), holder: Holder(id) });
+        self.ask(at, id, LineQuery::Index { line: LINE.into(), holder: Holder(id) });
         self.report(at, id, using(id, Some(Alerting)));
     }
 
@@ -151,7 +151,7 @@ impl Nodes {
 fn using(holder: u64, state: Option<AppearanceState>) -> LineUse {
     LineUse {
         line: LINE.into(),
-        keys: 3,
+        appearance_count: 3,
         holder: Holder(holder),
         state,
         party: None,
@@ -290,7 +290,8 @@ fn a_seizure_that_is_committed_after_its_refusal_shows_no_key_for_long() {
     let late = nodes.all[0].writes.pop_front().unwrap();
     nodes.wait_s(3);
     assert_eq!(nodes.replies, [(1, LineReply::Undecided)]);
-    let timed_out = RowNews { written: vec![(late.name.clone(), false)], ..RowNews::default() };
+    let timed_out =
+        RowUpdates { written: vec![(late.name.clone(), false)], ..RowUpdates::default() };
     nodes.give(0, Some(Input::Rows(timed_out)));
     nodes.all[0].writes.push_back(late);
     assert_eq!(nodes.keys().len(), 1);

@@ -130,7 +130,7 @@ fn session_id(head: &[u8]) -> Option<&str> {
 #[derive(Debug, Default)]
 pub(crate) struct Framer {
     pub(crate) buffer: BytesMut,
-    /// No end-line begins before this place.
+    /// No end-line begins before this position.
     searched: usize,
 }
 

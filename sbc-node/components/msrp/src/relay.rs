@@ -1,4 +1,4 @@
-//! The relay of MSRP: two endpoints back to back for each stream, as the core's orders describe them.
+//! The relay of MSRP: two endpoints back to back for each stream, as the core's settings describe them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ const ALARMS_MAX: usize = 8;
 struct Msrp {
     runtime: Handle,
     settings: Mutex<Option<Arc<Settings>>>,
-    /// The streams of each call, by their place.
+    /// The streams of each call, by their position.
     calls: Mutex<HashMap<MediaId, HashMap<usize, Relay>>>,
     counts: Arc<Counts>,
 }
@@ -197,7 +197,7 @@ impl Source for Msrp {
     }
 }
 
-/// Whether an order is for the session that an endpoint has. A new path needs a new connection (RFC 6135
+/// Whether the settings are for the session that an endpoint has. A new path needs a new connection (RFC 6135
 /// §4.2.2).
 fn continues(endpoint: &Endpoint, side: &MsrpSide) -> bool {
     let known = endpoint.peer.borrow();

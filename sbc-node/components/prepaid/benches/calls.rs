@@ -79,7 +79,7 @@ impl Node {
                 match output {
                     Output::Write(write) => {
                         self.rows.write(0, write);
-                        inputs.push(Input::Rows(self.rows.news(0)));
+                        inputs.push(Input::Rows(self.rows.updates(0)));
                     }
                     Output::Request(request) => {
                         let (session, number) = (request.session, request.number);

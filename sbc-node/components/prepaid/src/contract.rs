@@ -6,9 +6,9 @@ use sbc_contract::consult::Charge;
 use sbc_contract::{ChargedCall, ResolveId, WallClock};
 use sbc_diameter::{CreditAnswer, CreditRequest, Failure, PeerStatus, ServerRequest};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
-use sbc_store::table::{RowNews, Write};
+use sbc_store::table::{RowUpdates, Write};
 
-/// Names a question of the core.
+/// Names a query of the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub shard: usize,
@@ -25,13 +25,13 @@ pub enum Input {
     Credit(Ticket, Charge, u32),
     /// The core gives that credit back.
     CreditUnused(Ticket, Charge),
-    /// Pays for a text. The random number names the question, and makes the Session-Id unique.
+    /// Pays for a text. The random number names the query, and makes the Session-Id unique.
     Debit(u64, Box<TextCharge>),
     /// Gives back the parts of this debit. The number is random.
     Refund(u64, Box<TextDebit>),
     /// A report of the core, and the clock of its times.
     Call(CallId, ChargedCall, WallClock),
-    Rows(RowNews),
+    Rows(RowUpdates),
     /// The end of an [`Output::Request`], however late.
     Answer {
         session: String,

@@ -1,4 +1,4 @@
-//! Runs the charger: brings it the questions and reports of the shards, the rows of the cluster and the answers
+//! Runs the charger: brings it the queries and reports of the shards, the rows of the cluster and the answers
 //! of the server, and carries out its outputs.
 
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::{Handle, Tables};
 use sbc_config::Config;
 use sbc_contract::call_id::CallId;
-use sbc_contract::consult::{Question, Reply};
-use sbc_contract::{ChargedCall, ComponentOrder, Event, WallClock, WatchReport};
+use sbc_contract::consult::{Reply, ServiceQuery};
+use sbc_contract::{ChargedCall, ComponentCommand, Event, WallClock, WatchReport};
 use sbc_diameter::{CreditRequest, Failure, PeerConfig, PeerState, PeerStatus, SUCCESS};
 use sbc_edge::shard::shards::Shards;
-use sbc_policy::services::PendingQuestion;
+use sbc_policy::services::PendingQuery;
 use sbc_runtime::driver::{Driver, Inbox, Machine, Pace, TURN, clock};
 use sbc_runtime::ports::{Port, WatchedCalls};
 use sbc_runtime::text_credit::TextCredit;
@@ -35,7 +35,7 @@ use crate::session::{NOT_APPLICABLE, Session};
 use crate::texts::Texts;
 
 const STOP_WITHIN: Duration = Duration::from_secs(2);
-/// The questions and the requests of the server that may wait for a turn. The sessions bound its answers.
+/// The queries and the requests of the server that may wait for a turn. The sessions bound its answers.
 const INBOX_MAX: usize = 200_000;
 
 /// The component of prepaid calls.
@@ -185,7 +185,7 @@ impl Machine for Task {
         let others = prepaid.inbox.take();
         let calls = prepaid.calls.take().into_iter();
         let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
-        let rows = self.follows_log.then(|| Input::Rows(driver.feed.news()));
+        let rows = self.follows_log.then(|| Input::Rows(driver.feed.updates()));
         let inputs = rows.into_iter().chain([Input::Peers(peers)]).chain(calls).chain(others);
         // The clock is read after the reports, so that none of them lies in the future.
         charger.handle(driver.now(), &driver.feed, inputs);
@@ -210,7 +210,7 @@ impl Machine for Task {
             Output::Paid(id, payment) => prepaid.texts.reply(id, payment),
             Output::NoCredit(call) => {
                 if let Some(shard) = prepaid.calls.shard_of(call) {
-                    driver.order(shard, ComponentOrder::NoCredit(call));
+                    driver.send_command(shard, ComponentCommand::NoCredit(call));
                 }
             }
         }
@@ -259,16 +259,16 @@ impl Port for Prepaid {
         }
     }
 
-    fn ask(&self, pending: PendingQuestion) -> Option<PendingQuestion> {
+    fn ask(&self, pending: PendingQuery) -> Option<PendingQuery> {
         let ticket = Ticket { shard: pending.shard, id: pending.id };
-        match &*pending.question {
+        match &*pending.query {
             // A call gets credit only if its end will be known.
-            Question::Credit(charge)
+            ServiceQuery::Credit(charge)
                 if self.inbox.has_room() && self.calls.admit(ticket.shard, charge.id) =>
             {
                 self.inbox.push(Input::Credit(ticket, charge.clone(), rand::random()));
             }
-            Question::CreditUnused(charge) if self.inbox.has_room() => {
+            ServiceQuery::CreditUnused(charge) if self.inbox.has_room() => {
                 self.inbox.push(Input::CreditUnused(ticket, charge.clone()));
             }
             _ => return Some(pending),

@@ -1,9 +1,9 @@
-//! Prepaid calls and texts by Diameter Ro: answers the core's question for credit, renews that credit, and ends a
+//! Prepaid calls and texts by Diameter Ro: answers the core's query for credit, renews that credit, and ends a
 //! call that has used it up.
 //!
 //! ```text
-//! shards ── questions, reports ──▶ driver ─▶ charger ─┬─ session    one for each party that pays
-//!        ◀─ replies, orders ──────  │ │ │             ├─ calls      as the core has reported them
+//! shards ── queries, reports ────▶ driver ─▶ charger ─┬─ session    one for each party that pays
+//!        ◀─ replies, commands ────  │ │ │             ├─ calls      as the core has reported them
 //!                 rows of the log ◀─┘ │ └─▶ server    └─ route      the peer for a request
 //!                 the SMS gateway ◀───┘
 //! ```

@@ -1,4 +1,4 @@
-//! The way of a request: a session stays with its server, unless that has allowed a failover (RFC 4006 §5.7).
+//! The path of a request: a session stays with its server, unless that has allowed a failover (RFC 4006 §5.7).
 
 use sbc_diameter::{PeerState, PeerStatus};
 

@@ -1,4 +1,4 @@
-//! The port of the SMS gateway: its questions on their way to the charger, and the replies on their way back.
+//! The port of the SMS gateway: its queries on their way to the charger, and the replies on their way back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

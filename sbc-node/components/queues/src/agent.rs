@@ -1,4 +1,4 @@
-//! The changes of an agent's row: by wishes, by missed callers, and by its calls.
+//! The changes of an agent's row: by requests, by missed callers, and by its calls.
 
 use sbc_queue_types::{Address, AgentChange, AgentSign, CallRef, Miss};
 
@@ -15,7 +15,7 @@ const CALLS_MAX: usize = 16;
 /// A change that does not follow from the state of calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Edit {
-    Wish(AgentChange),
+    Requested(AgentChange),
     Missed {
         miss: Miss,
         misses_max: u32,
@@ -29,7 +29,7 @@ impl AgentRow {
     /// `queues` are those of the agent.
     pub(crate) fn edit(&mut self, now_ms: u64, edit: &Edit, queues: &[Address]) {
         match *edit {
-            Edit::Wish(AgentChange { logged_in, ref queue, paused }) => {
+            Edit::Requested(AgentChange { logged_in, ref queue, paused }) => {
                 if let Some(logged_in) = logged_in {
                     self.log(logged_in, queue.as_ref(), queues);
                 }
@@ -69,11 +69,11 @@ impl AgentRow {
     fn missed(&mut self, now_ms: u64, miss: Miss, misses_max: u32, is_repeated: bool) {
         let (pause, rest_ms) = match miss {
             Miss::NotCalled => return,
-            // The standing of that caller keeps it from coming too often.
+            // The eligibility of that caller keeps it from coming too often.
             Miss::Refused if is_repeated => return,
             Miss::Refused => {
                 self.declines.refused = self.declines.refused.saturating_add(1);
-                // The agent has seen nothing of the call, so it keeps its place among the idle ones.
+                // The agent has seen nothing of the call, so it keeps its position among the idle ones.
                 let Some(beyond) = self.declines.refused.checked_sub(REFUSALS_FREE + 1) else {
                     return;
                 };
@@ -121,7 +121,7 @@ impl AgentRow {
         !self.is_logged_out && self.left.iter().all(|left| **left != *queue)
     }
 
-    /// Takes the last place among the idle agents, without having had a call.
+    /// Takes the last position among the idle agents, without having had a call.
     fn go_last(&mut self, now_ms: u64) {
         self.last_call_ms.get_or_insert(self.idle_since_ms);
         self.idle_since_ms = now_ms;
@@ -200,12 +200,12 @@ mod tests {
         let queues: [Address; 2] = ["a".into(), "b".into()];
         let change = AgentChange { logged_in: Some(false), queue: Some("a".into()), paused: None };
         let mut row = AgentRow::default();
-        row.edit(1, &Edit::Wish(change), &queues);
+        row.edit(1, &Edit::Requested(change), &queues);
         assert!(!row.is_out_of(&queues) && row.is_out_of(&["a".into()]));
     }
 
     #[test]
-    fn a_miss_costs_an_agent_its_place_but_is_not_its_last_call() {
+    fn a_miss_costs_an_agent_its_position_but_is_not_its_last_call() {
         let mut row = AgentRow::default();
         for (now_ms, miss) in [(1, Miss::Unreachable), (2, Miss::Declined), (3, Miss::NoAnswer)] {
             row.edit(now_ms, &missed(miss), &[]);

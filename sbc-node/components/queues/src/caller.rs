@@ -8,19 +8,19 @@
 //!   └─ key ─────▶ Books ─ its ticket is in the log ─▶ HungUp
 //! ```
 //!
-//! A transferor goes to `HungUp` from any step, once another caller has its place (`dispatcher/succession.rs`).
+//! A transferor goes to `HungUp` from any step, once another caller has its position (`dispatcher/succession.rs`).
 //! The ticket of a callback is a caller without a call (`dispatcher/callbacks.rs`).
 
 use std::time::Duration;
 
 use sbc_queue_types::{
-    Address, CallbackOrder, CallerWish, Miss, Queue, QueueOrder, QueueOutcome, WaitingCaller,
+    Address, CallbackCommand, CallerRequest, Miss, Queue, QueueCommand, QueueOutcome, WaitingCaller,
 };
 
+use crate::eligibility::Eligibility;
 use crate::rows::{Callback, CallerRow};
-use crate::standing::Standing;
 
-/// The pause after an order that the call could not carry out.
+/// The pause after a command that the call could not carry out.
 const RETRY_MS: u64 = 250;
 /// A new caller hears its position only if no agent was free in this time.
 const FIRST_POSITION_MS: u64 = 1_000;
@@ -73,13 +73,13 @@ pub(crate) struct Caller {
     /// The reason why it may wait no longer, and its next way out.
     overdue: Option<(QueueOutcome, Exit)>,
     /// The key that it has pressed, until that is carried out.
-    wish: Option<CallerWish>,
+    caller_request: Option<CallerRequest>,
     /// The beginning of the time that counts against the longest wait.
     counts_from_ms: u64,
     admitted_by_ms: u64,
     next_position_ms: u64,
     has_heard_position: bool,
-    next_order_ms: u64,
+    next_command_ms: u64,
     queue_known_ms: u64,
     /// The time since which its call has not been free.
     changing_since_ms: Option<u64>,
@@ -94,7 +94,10 @@ impl Caller {
         Caller {
             step: Step::Waits,
             overdue: None,
-            wish: waiting.wish.clone().map(|(_, wish)| wish),
+            caller_request: waiting
+                .caller_request
+                .clone()
+                .map(|(_, caller_request)| caller_request),
             counts_from_ms: waiting.since_ms,
             admitted_by_ms: if waiting.takeovers == 0 && waiting.succeeds.is_none() {
                 now_ms + ADMISSION_MS
@@ -103,7 +106,7 @@ impl Caller {
             },
             next_position_ms: now_ms + FIRST_POSITION_MS,
             has_heard_position: false,
-            next_order_ms: 0,
+            next_command_ms: 0,
             queue_known_ms: now_ms,
             changing_since_ms: None,
             waiting,
@@ -146,26 +149,26 @@ impl Caller {
         self.review(now_ms) || was_stranded != is_stranded
     }
 
-    /// Whether an agent rings for the order with this serial.
-    pub(crate) fn rings_for(&self, order: u32) -> bool {
-        matches!(self.step, Step::Rings { serial, .. } if serial == order)
+    /// Whether an agent rings for the command with this serial.
+    pub(crate) fn rings_for(&self, command: u32) -> bool {
+        matches!(self.step, Step::Rings { serial, .. } if serial == command)
     }
 
-    pub(crate) fn standing(&self) -> &Standing {
-        &self.row.standing
+    pub(crate) fn eligibility(&self) -> &Eligibility {
+        &self.row.eligibility
     }
 
-    pub(crate) fn standing_mut(&mut self) -> &mut Standing {
-        &mut self.row.standing
+    pub(crate) fn eligibility_mut(&mut self) -> &mut Eligibility {
+        &mut self.row.eligibility
     }
 
-    /// Brings its standing up to date. Returns whether that has changed.
+    /// Brings its eligibility up to date. Returns whether that has changed.
     pub(crate) fn review(&mut self, now_ms: u64) -> bool {
         let is_changing = !self.waiting.is_free && self.needs_agent();
         self.changing_since_ms = is_changing.then(|| self.changing_since_ms.unwrap_or(now_ms));
-        let was_busy = self.row.standing.is_busy;
-        self.row.standing.review(now_ms, self.changing_since_ms);
-        self.row.standing.is_busy != was_busy
+        let was_busy = self.row.eligibility.is_busy;
+        self.row.eligibility.review(now_ms, self.changing_since_ms);
+        self.row.eligibility.is_busy != was_busy
     }
 
     /// The agent that it has claimed, or is about to.
@@ -182,12 +185,15 @@ impl Caller {
 
     pub(crate) fn needs_agent(&self) -> bool {
         let pauses = self.row.is_aside && self.row.callback.is_some();
-        self.step == Step::Waits && self.overdue.is_none() && self.wish.is_none() && !pauses
+        self.step == Step::Waits
+            && self.overdue.is_none()
+            && self.caller_request.is_none()
+            && !pauses
     }
 
     /// Whether an agent can be called for it now.
     pub(crate) fn is_ready(&self, now_ms: u64) -> bool {
-        self.needs_agent() && self.waiting.is_free && self.next_order_ms <= now_ms
+        self.needs_agent() && self.waiting.is_free && self.next_command_ms <= now_ms
     }
 
     pub(crate) fn claim(&mut self, agent: Address) {
@@ -199,15 +205,20 @@ impl Caller {
     }
 
     /// The claim is in the log.
-    pub(crate) fn call_agent(&mut self, agent: Address, queue: &Queue, serial: u32) -> QueueOrder {
+    pub(crate) fn call_agent(
+        &mut self,
+        agent: Address,
+        queue: &Queue,
+        serial: u32,
+    ) -> QueueCommand {
         self.step = Step::Rings { agent: agent.clone(), serial };
         if let Some(Callback { to, .. }) = self.callback() {
             let (to, ring) = (to.clone(), queue.ring);
-            let order = CallbackOrder { serial, queue: self.queue().clone(), agent, ring, to };
-            return QueueOrder::CallBack(Box::new(order));
+            let command = CallbackCommand { serial, queue: self.queue().clone(), agent, ring, to };
+            return QueueCommand::CallBack(Box::new(command));
         }
         let outcome = QueueOutcome::Answered;
-        QueueOrder::Call { serial, to: agent, ring: Some(queue.ring), outcome }
+        QueueCommand::Call { serial, to: agent, ring: Some(queue.ring), outcome }
     }
 
     /// Takes the call's new state. Returns the agent that has missed it.
@@ -218,8 +229,9 @@ impl Caller {
     ) -> Option<(Address, Miss)> {
         let has_come_back = waiting.takeovers != self.waiting.takeovers;
         let failed = waiting.failed;
-        if waiting.wish != self.waiting.wish && self.overdue.is_none() {
-            self.wish = waiting.wish.clone().map(|(_, wish)| wish);
+        if waiting.caller_request != self.waiting.caller_request && self.overdue.is_none() {
+            self.caller_request =
+                waiting.caller_request.clone().map(|(_, caller_request)| caller_request);
         }
         self.waiting = waiting;
         if has_come_back {
@@ -231,7 +243,7 @@ impl Caller {
         };
         let (_, miss) = failed.filter(|(of, _)| *of == serial)?;
         if miss == Miss::NotCalled {
-            self.next_order_ms = now_ms + RETRY_MS;
+            self.next_command_ms = now_ms + RETRY_MS;
         }
         match (std::mem::replace(&mut self.step, Step::Waits), &mut self.overdue) {
             (Step::Rings { agent, .. }, _) => return Some((agent, miss)),
@@ -239,7 +251,7 @@ impl Caller {
                 *next = if to == Exit::Parker { Exit::Fallback } else { Exit::End };
             }
             (Step::Leaves { to: Exit::Chosen, .. }, None) if miss == Miss::NotCalled => {
-                self.wish.get_or_insert(CallerWish::Leave);
+                self.caller_request.get_or_insert(CallerRequest::Leave);
             }
             (Step::Leaves { .. } | Step::Books { .. }, _) => {}
             (Step::Waits | Step::Claims(_) | Step::HungUp, _) => {}
@@ -260,33 +272,38 @@ impl Caller {
     /// Whether `follow_key`, `follow_booking` or `tend_ticket` may have work for it; a tick skips all other
     /// callers. After a takeover, the former node may have booked its callback.
     pub(crate) fn may_have_chosen(&self) -> bool {
-        let has_key = self.wish.is_some() || self.books_until_ms().is_some();
+        let has_key = self.caller_request.is_some() || self.books_until_ms().is_some();
         has_key || self.callback().is_some() || self.waiting.takeovers > 0
     }
 
     /// Whether an agent is called for it although it has chosen another way.
     pub(crate) fn spurns_agent(&self) -> bool {
-        let leaves = matches!(self.wish, Some(CallerWish::Leave | CallerWish::CallBack(Some(_))));
+        let leaves = matches!(
+            self.caller_request,
+            Some(CallerRequest::Leave | CallerRequest::CallBack(Some(_)))
+        );
         leaves && matches!(self.step, Step::Rings { .. })
     }
 
     /// Its key, once nothing else is under way. A refusal needs only its ear.
-    pub(crate) fn take_wish(&mut self, now_ms: u64) -> Option<CallerWish> {
+    pub(crate) fn take_request(&mut self, now_ms: u64) -> Option<CallerRequest> {
         let is_due = match self.step {
-            Step::Waits => self.next_order_ms <= now_ms,
-            Step::Claims(_) | Step::Rings { .. } => self.wish == Some(CallerWish::CallBack(None)),
+            Step::Waits => self.next_command_ms <= now_ms,
+            Step::Claims(_) | Step::Rings { .. } => {
+                self.caller_request == Some(CallerRequest::CallBack(None))
+            }
             // A key that is pressed again and again counts once.
             Step::Leaves { .. } | Step::Books { .. } | Step::HungUp => {
-                self.wish = None;
+                self.caller_request = None;
                 false
             }
         };
-        self.wish.take_if(|_| is_due)
+        self.caller_request.take_if(|_| is_due)
     }
 
-    pub(crate) fn leave_for(&mut self, to: Address, serial: u32) -> QueueOrder {
+    pub(crate) fn leave_for(&mut self, to: Address, serial: u32) -> QueueCommand {
         self.step = Step::Leaves { serial, to: Exit::Chosen };
-        QueueOrder::Call { serial, to, ring: None, outcome: QueueOutcome::Left }
+        QueueCommand::Call { serial, to, ring: None, outcome: QueueOutcome::Left }
     }
 
     pub(crate) fn book(&mut self, now_ms: u64) {
@@ -302,23 +319,23 @@ impl Caller {
     /// It has got no ticket, and waits on.
     pub(crate) fn fail_to_book(&mut self) {
         self.step = Step::Waits;
-        self.wish = Some(CallerWish::CallBack(None));
+        self.caller_request = Some(CallerRequest::CallBack(None));
     }
 
-    /// The order that ends a wait which may not go on. An agent that rings may still answer.
+    /// The command that ends a wait which may not go on. An agent that rings may still answer.
     pub(crate) fn leave_if_due(
         &mut self,
         now_ms: u64,
         queue: Option<&Queue>,
         serial: u32,
-    ) -> Option<QueueOrder> {
-        if now_ms < self.next_order_ms || self.callback().is_some() {
+    ) -> Option<QueueCommand> {
+        if now_ms < self.next_command_ms || self.callback().is_some() {
             return None;
         }
         if let (Step::HungUp, Some((outcome, _))) = (&self.step, self.overdue) {
             return Some(self.hang_up(now_ms, outcome));
         }
-        if self.step != Step::Waits || self.wish.is_some() {
+        if self.step != Step::Waits || self.caller_request.is_some() {
             return None;
         }
         let Some(queue) = queue else {
@@ -343,17 +360,17 @@ impl Caller {
             (None, None) => return Some(self.hang_up(now_ms, outcome)),
         };
         self.step = Step::Leaves { serial, to: exit };
-        Some(QueueOrder::Call { serial, to: to.clone(), ring, outcome })
+        Some(QueueCommand::Call { serial, to: to.clone(), ring, outcome })
     }
 
-    pub(crate) fn hang_up(&mut self, now_ms: u64, outcome: QueueOutcome) -> QueueOrder {
+    pub(crate) fn hang_up(&mut self, now_ms: u64, outcome: QueueOutcome) -> QueueCommand {
         self.end_wait(now_ms, outcome);
-        QueueOrder::HangUp(outcome)
+        QueueCommand::HangUp(outcome)
     }
 
     /// Notes that its call was ordered to end. If the call goes on, [`Caller::leave_if_due`] hangs it up later.
     pub(crate) fn end_wait(&mut self, now_ms: u64, outcome: QueueOutcome) {
-        self.next_order_ms = now_ms + GOODBYE_MS;
+        self.next_command_ms = now_ms + GOODBYE_MS;
         self.step = Step::HungUp;
         self.overdue = Some((outcome, Exit::End));
     }
@@ -368,8 +385,8 @@ impl Caller {
         now_ms: u64,
         queue: &Queue,
         ahead: usize,
-    ) -> Option<QueueOrder> {
-        let is_ringing = matches!(self.step, Step::Rings { .. }) && self.wish.is_none();
+    ) -> Option<QueueCommand> {
+        let is_ringing = matches!(self.step, Step::Rings { .. }) && self.caller_request.is_none();
         if !self.is_ready(now_ms) && !is_ringing {
             self.next_position_ms = self.next_position_ms.max(now_ms + FIRST_POSITION_MS);
         }
@@ -384,6 +401,6 @@ impl Caller {
         self.has_heard_position = true;
         self.next_position_ms = now_ms.saturating_add(ms(queue.position_every));
         let sound = queue.positions.get(ahead).or(queue.positions.last())?;
-        Some(QueueOrder::Announce(sound.clone()))
+        Some(QueueCommand::Announce(sound.clone()))
     }
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use sbc_queue_types::{
-    Address, AgentChange, AgentReport, CallRef, CallReport, QueueOrder, QueuePlan, QueueSign,
+    Address, AgentChange, AgentReport, CallRef, CallReport, QueueCommand, QueuePlan, QueueSign,
 };
-use sbc_table::{RowNews, Write};
+use sbc_table::{RowUpdates, Write};
 
 use crate::rows::AgentState;
 
@@ -14,7 +14,7 @@ pub enum Input {
     Configure(Arc<QueuePlan>),
     /// The latest reports of this node's calls.
     Calls(Vec<(CallRef, CallReport)>),
-    Rows(RowNews),
+    Rows(RowUpdates),
     Agent(Address, AgentChange),
     Agents(AgentReport),
     /// Those of [`Dispatcher::suspects`](crate::Dispatcher::suspects) that no node has.
@@ -25,7 +25,7 @@ pub enum Input {
 pub enum Output {
     Write(Write),
     /// For the shard of the call.
-    Order(CallRef, QueueOrder),
+    Command(CallRef, QueueCommand),
     /// For all shards.
     Sign(QueueSign),
     Event(QueueEvent),
@@ -59,7 +59,7 @@ pub enum CallbackEnd {
     Unanswered,
     /// It has waited too long, or its queue makes no callbacks any more.
     Expired,
-    /// The caller has called again, and has the callback's place.
+    /// The caller has called again, and has the callback's position.
     Returned,
 }
 

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! shards ── reports ──▶ dispatcher ── compare-and-set ──▶ rows in the cluster's log
-//!        ◀─ orders ───            ◀──── changes ───────
+//!        ◀─ commands ─            ◀──── changes ───────
 //! ```
 //!
 //! There is no leader among the dispatchers. Each has a copy of all rows, pairs all callers with the free
 //! agents in the same way, and acts only for the callers on its own node. It *claims* an agent by a write
-//! that fails if the agent's row has changed, and orders the call once the claim is in the log. So an agent
+//! that fails if the agent's row has changed, and commands the call once the claim is in the log. So an agent
 //! has one call at a time, and a caller whose node is slow or dead keeps the agent that is its due.
 //! The row of a caller also says whether it is ready, and which agents have refused it, so that no node
 //! holds an agent for a caller that will not get it.
@@ -20,9 +20,9 @@ mod back_off;
 mod caller;
 mod contract;
 mod dispatcher;
+mod eligibility;
 mod matching;
 mod rows;
-mod standing;
 mod status;
 mod table;
 #[cfg(test)]

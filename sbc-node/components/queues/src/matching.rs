@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use sbc_queue_types::{Absence, Address, AgentOrder, CallRef, Queue, QueuePlan};
 
 use crate::caller::ms;
+use crate::eligibility::{Eligibility, Prospect};
 use crate::rows::{AgentRow, WITHOUT_ROW};
-use crate::standing::{Prospect, Standing};
-use crate::table::{Place, Table};
+use crate::table::{QueuePosition, Table};
 
 pub(crate) type FreeAgents<'a> = BTreeMap<&'a Address, &'a AgentRow>;
 
@@ -108,14 +108,14 @@ impl<'a> Candidates<'a> {
     fn best(
         &mut self,
         now_ms: u64,
-        place: Place,
-        standing: &Standing,
+        position: QueuePosition,
+        eligibility: &Eligibility,
         free: &FreeAgents<'a>,
     ) -> Option<(Prospect, &'a Address)> {
         while self.agents.front().is_some_and(|it| !free.contains_key(it.agent)) {
             self.agents.pop_front();
         }
-        let waited_ms = now_ms.saturating_sub(place.since_ms);
+        let waited_ms = now_ms.saturating_sub(position.since_ms);
         if waited_ms < self.after_ms {
             return None;
         }
@@ -127,7 +127,7 @@ impl<'a> Candidates<'a> {
                 continue;
             }
             let prospect =
-                standing.prospect(now_ms, it.agent, it.row.resumed_ms, it.row.last_call_ms());
+                eligibility.prospect(now_ms, it.agent, it.row.resumed_ms, it.row.last_call_ms());
             let Some(prospect) = prospect else { continue };
             if prospect == Prospect::Untried && it.row.pause.is_none() {
                 return Some((prospect, it.agent));
@@ -142,12 +142,12 @@ impl<'a> Candidates<'a> {
 }
 
 /// Gives the first caller of all queues the best agent that may take it, then the second, and so on.
-/// `standing_of` is `None` for a caller that needs no agent.
+/// `eligibility_of` is `None` for a caller that needs no agent.
 pub(crate) fn pairs<'a, 's>(
     now_ms: u64,
     staff: Staff<'a>,
     mut free: FreeAgents<'a>,
-    standing_of: impl Fn(CallRef) -> Option<&'s Standing>,
+    eligibility_of: impl Fn(CallRef) -> Option<&'s Eligibility>,
 ) -> Vec<(CallRef, Address)> {
     let mut pairs = Vec::new();
     if free.is_empty() {
@@ -164,30 +164,32 @@ pub(crate) fn pairs<'a, 's>(
         }
     }
     let mut doubtful = Vec::new();
-    while let Some((place, (name, mut line))) = turns.pop_first() {
+    while let Some((position, (name, mut line))) = turns.pop_first() {
         let Some(agents) = candidates.get_mut(name).filter(|it| !it.agents.is_empty()) else {
             continue;
         };
         if let Some(next) = line.next() {
             turns.insert(next, (name, line));
         }
-        let Some(standing) = standing_of(place.call).filter(|it| it.is_ready(now_ms)) else {
+        let Some(eligibility) = eligibility_of(position.call).filter(|it| it.is_ready(now_ms))
+        else {
             continue;
         };
-        match agents.best(now_ms, place, standing, &free) {
+        match agents.best(now_ms, position, eligibility, &free) {
             Some((Prospect::Untried | Prospect::Tried(_), agent)) => {
                 free.remove(agent);
-                pairs.push((place.call, agent.clone()));
+                pairs.push((position.call, agent.clone()));
             }
-            Some((Prospect::Doubtful(_), _)) => doubtful.push((place, name, standing)),
+            Some((Prospect::Doubtful(_), _)) => doubtful.push((position, name, eligibility)),
             None => {}
         }
     }
-    for (place, name, standing) in doubtful {
-        let best = candidates.get_mut(name).and_then(|it| it.best(now_ms, place, standing, &free));
+    for (position, name, eligibility) in doubtful {
+        let best =
+            candidates.get_mut(name).and_then(|it| it.best(now_ms, position, eligibility, &free));
         if let Some((_, agent)) = best {
             free.remove(agent);
-            pairs.push((place.call, agent.clone()));
+            pairs.push((position.call, agent.clone()));
         }
     }
     pairs

@@ -7,7 +7,7 @@ use sbc_table::item_kinds::{QUEUE_AGENTS, QUEUE_CALLBACKS, QUEUE_CALLERS};
 use sbc_table::{JsonRow, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::standing::Standing;
+use crate::eligibility::Eligibility;
 
 /// The rows that a dispatcher follows.
 pub const KINDS: &[&Kind] = &[&QUEUE_CALLERS, &QUEUE_CALLBACKS, &QUEUE_AGENTS];
@@ -48,7 +48,7 @@ impl JsonRow for AgentRow {
     const KIND: &'static Kind = &QUEUE_AGENTS;
 }
 
-/// The place of a caller. Its rank stays as it is, also when the call moves.
+/// The position of a caller. Its rank stays as it is, also when the call moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallerRow {
     pub(crate) queue: Address,
@@ -58,11 +58,11 @@ pub(crate) struct CallerRow {
     pub(crate) caller: Box<str>,
     /// The node that has written the row.
     pub(crate) node: u64,
-    /// The call whose place it has got by an attended transfer.
+    /// The call whose position it has got by an attended transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) succeeds: Option<CallRef>,
-    #[serde(default, skip_serializing_if = "Standing::is_plain")]
-    pub(crate) standing: Standing,
+    #[serde(rename = "standing", default, skip_serializing_if = "Eligibility::is_plain")]
+    pub(crate) eligibility: Eligibility,
     /// It is listed, but is not in the line: its fallback rings, or its callback pauses between attempts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_aside: bool,
@@ -70,7 +70,7 @@ pub(crate) struct CallerRow {
     pub(crate) callback: Option<Callback>,
 }
 
-/// The place of a caller that is to be called back. It is a kind of its own, because a release without
+/// The position of a caller that is to be called back. It is a kind of its own, because a release without
 /// callbacks deletes the row of a caller that has no call.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]

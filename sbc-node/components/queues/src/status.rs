@@ -99,12 +99,12 @@ pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueS
                 None if row.is_aside => CallerStage::Leaving,
                 None => CallerStage::Waiting,
             },
-            refused_by: row.standing.refused_by().cloned().collect(),
+            refused_by: row.eligibility.refused_by().cloned().collect(),
         })
     };
     let status = |name: &Address| {
-        let places = table.line(name).chain(table.aside(name));
-        let callers = places.filter_map(|place| caller(place.call)).collect();
+        let positions = table.line(name).chain(table.aside(name));
+        let callers = positions.filter_map(|position| caller(position.call)).collect();
         QueueStatus { name: name.clone(), callers }
     };
     plan.queues().map(|(name, _)| status(name)).collect()

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
-use sbc_table::{RowNews, Write};
+use sbc_table::{RowUpdates, Write};
 
 use crate::rows::{AgentRow, CallerRow, Role, RowKey, TicketRow, call_of, key_of};
 
-/// A caller's place. The smallest is served first.
+/// A caller's position. The smallest is served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct QueuePosition {
     pub(crate) priority: Reverse<u8>,
     pub(crate) since_ms: u64,
     pub(crate) call: CallRef,
 }
 
-impl Place {
-    fn of(call: CallRef, row: &CallerRow) -> Place {
-        Place { priority: Reverse(row.priority), since_ms: row.since_ms, call }
+impl QueuePosition {
+    fn of(call: CallRef, row: &CallerRow) -> QueuePosition {
+        QueuePosition { priority: Reverse(row.priority), since_ms: row.since_ms, call }
     }
 }
 
@@ -30,28 +30,28 @@ pub(crate) struct Table {
     pub(crate) agent_rows: sbc_table::Table<AgentRow>,
     callers: BTreeMap<CallRef, CallerRow>,
     agents: BTreeMap<Address, AgentRow>,
-    lines: BTreeMap<Address, BTreeSet<Place>>,
+    lines: BTreeMap<Address, BTreeSet<QueuePosition>>,
     /// The callers that are not in their line.
-    aside: BTreeMap<Address, BTreeSet<Place>>,
+    aside: BTreeMap<Address, BTreeSet<QueuePosition>>,
     /// The agents whose rows name each call.
     engaged: BTreeMap<CallRef, Vec<(Address, Role)>>,
 }
 
 impl Table {
     /// Returns the rows that have changed.
-    pub(crate) fn take(&mut self, news: &RowNews) -> Vec<RowKey> {
+    pub(crate) fn take(&mut self, updates: &RowUpdates) -> Vec<RowKey> {
         let mut changed = Vec::new();
-        for key in self.caller_rows.take(news).into_keys() {
+        for key in self.caller_rows.take(updates).into_keys() {
             let Some(call) = call_of(&key) else { continue };
             self.set_caller(call, self.caller_rows.get(&key));
             changed.push(RowKey::Caller(call));
         }
-        for key in self.ticket_rows.take(news).into_keys() {
+        for key in self.ticket_rows.take(updates).into_keys() {
             let Some(ticket) = call_of(&key) else { continue };
             self.set_caller(ticket, self.ticket_rows.get(&key).map(|TicketRow(row)| row));
             changed.push(RowKey::Caller(ticket));
         }
-        for key in self.agent_rows.take(news).into_keys() {
+        for key in self.agent_rows.take(updates).into_keys() {
             let agent = Address::from(key);
             self.set_agent(&agent, self.agent_rows.get(&agent));
             changed.push(RowKey::Agent(agent));
@@ -63,14 +63,14 @@ impl Table {
         if let Some(old) = self.callers.remove(&call) {
             let lines = if old.is_aside { &mut self.aside } else { &mut self.lines };
             let line = lines.entry(old.queue.clone()).or_default();
-            line.remove(&Place::of(call, &old));
+            line.remove(&QueuePosition::of(call, &old));
             if line.is_empty() {
                 lines.remove(&old.queue);
             }
         }
         if let Some(row) = row {
             let lines = if row.is_aside { &mut self.aside } else { &mut self.lines };
-            lines.entry(row.queue.clone()).or_default().insert(Place::of(call, &row));
+            lines.entry(row.queue.clone()).or_default().insert(QueuePosition::of(call, &row));
             self.callers.insert(call, row);
         }
     }
@@ -135,12 +135,12 @@ impl Table {
     }
 
     /// The callers of a queue, the next one first.
-    pub(crate) fn line(&self, queue: &str) -> impl Iterator<Item = Place> + use<'_> {
+    pub(crate) fn line(&self, queue: &str) -> impl Iterator<Item = QueuePosition> + use<'_> {
         self.lines.get(queue).into_iter().flatten().copied()
     }
 
     /// The callers of a queue that are not in its line.
-    pub(crate) fn aside(&self, queue: &str) -> impl Iterator<Item = Place> + use<'_> {
+    pub(crate) fn aside(&self, queue: &str) -> impl Iterator<Item = QueuePosition> + use<'_> {
         self.aside.get(queue).into_iter().flatten().copied()
     }
 

@@ -4,7 +4,7 @@
 #![expect(clippy::indexing_slicing, reason = "tests")]
 
 mod callbacks;
-mod standing;
+mod eligibility;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use sbc_queue_types::{
     AgentChange, AgentReport, CallRef, CallReport, CallState, CallbackKey, CallbackResult,
-    CallerWish, Miss, Part, Queue, QueueOrder, QueueOutcome, QueuePlan, QueueSign, WaitingCaller,
+    CallerRequest, Miss, Part, Queue, QueueCommand, QueueOutcome, QueuePlan, QueueSign,
+    WaitingCaller,
 };
-use sbc_table::{Memory, RowNews, Terms, Write};
+use sbc_table::{Memory, RowUpdates, Terms, Write};
 
 use crate::{AgentState, Dispatcher, Input, Output};
 
@@ -25,18 +26,18 @@ struct Two {
     makes_calls: [bool; 2],
     rows: Memory,
     writes: Vec<(usize, Write)>,
-    orders: Vec<(u64, QueueOrder)>,
+    commands: Vec<(u64, QueueCommand)>,
 }
 
 fn written(name: String, is_applied: bool) -> Input {
-    Input::Rows(RowNews { written: vec![(name, is_applied)], ..RowNews::default() })
+    Input::Rows(RowUpdates { written: vec![(name, is_applied)], ..RowUpdates::default() })
 }
 
 impl Two {
     fn new(agents: &[&str], size: usize) -> Two {
-        let (rows, writes, orders) = Default::default();
+        let (rows, writes, commands) = Default::default();
         let nodes = [0, 1].map(Dispatcher::new);
-        let mut two = Two { now_ms: 1_000, nodes, makes_calls: [true; 2], rows, writes, orders };
+        let mut two = Two { now_ms: 1_000, nodes, makes_calls: [true; 2], rows, writes, commands };
         two.configure(agents, size);
         two
     }
@@ -54,7 +55,7 @@ impl Two {
         while let Some(output) = self.nodes[node].poll() {
             match output {
                 Output::Write(write) => self.writes.push((node, write)),
-                Output::Order(call, order) => self.orders.push((call.0, order)),
+                Output::Command(call, command) => self.commands.push((call.0, command)),
                 Output::Sign(QueueSign::Survey(_)) => {
                     let report = AgentReport::MakesCalls(self.makes_calls[node]);
                     self.nodes[node].handle(self.now_ms, [Input::Agents(report)]);
@@ -78,12 +79,12 @@ impl Two {
 
     /// Call 1 asks for a callback on node 0, and is hung up.
     fn books(&mut self) {
-        self.waits_with(0, 1, 0, Some(CallerWish::CallBack(Some("1@x".into()))));
-        assert_eq!(self.orders, [], "promised before it is in the log");
+        self.waits_with(0, 1, 0, Some(CallerRequest::CallBack(Some("1@x".into()))));
+        assert_eq!(self.commands, [], "promised before it is in the log");
         self.pass_s(0);
         assert_eq!(
-            std::mem::take(&mut self.orders),
-            [(1, QueueOrder::HangUp(QueueOutcome::Callback))]
+            std::mem::take(&mut self.commands),
+            [(1, QueueCommand::HangUp(QueueOutcome::Callback))]
         );
         self.report(0, 1, CallReport::Over);
         self.pass_s(3);
@@ -96,14 +97,20 @@ impl Two {
     }
 
     fn ends_callback(&mut self, node: usize, result: CallbackResult) {
-        let Some((ticket, QueueOrder::CallBack(order))) = self.orders.pop() else { panic!() };
-        assert_eq!(self.orders, []);
-        self.report(node, ticket, CallReport::CalledBack(order.serial, result));
+        let Some((ticket, QueueCommand::CallBack(command))) = self.commands.pop() else { panic!() };
+        assert_eq!(self.commands, []);
+        self.report(node, ticket, CallReport::CalledBack(command.serial, result));
         self.pass_s(1);
     }
 
-    fn waits_with(&mut self, node: usize, call: u64, takeovers: usize, wish: Option<CallerWish>) {
-        let waiting = self.arrival(takeovers, wish);
+    fn waits_with(
+        &mut self,
+        node: usize,
+        call: u64,
+        takeovers: usize,
+        caller_request: Option<CallerRequest>,
+    ) {
+        let waiting = self.arrival(takeovers, caller_request);
         self.report(node, call, CallReport::State(waiting.into()));
     }
 
@@ -113,17 +120,21 @@ impl Two {
         self.report(node, 3, CallReport::State(waiting.into()));
     }
 
-    fn arrival(&mut self, takeovers: usize, wish: Option<CallerWish>) -> WaitingCaller {
+    fn arrival(
+        &mut self,
+        takeovers: usize,
+        caller_request: Option<CallerRequest>,
+    ) -> WaitingCaller {
         self.now_ms += 1;
         WaitingCaller {
             queue: "q".into(),
             since_ms: self.now_ms,
-            caller: if wish.is_some() { "+49" } else { "1" }.into(),
+            caller: if caller_request.is_some() { "+49" } else { "1" }.into(),
             dialled: "2".into(),
             succeeds: None,
             parker: None,
             takeovers,
-            wish: wish.map(|wish| (0, wish)),
+            caller_request: caller_request.map(|caller_request| (0, caller_request)),
             is_free: true,
             failed: None,
         }
@@ -132,10 +143,10 @@ impl Two {
     /// Enters a write in the log. Returns whether it has taken effect.
     fn apply(&mut self, write: Write) -> bool {
         self.rows.write(0, write);
-        let mut news = self.rows.news(0);
-        let (_, is_applied) = news.written.remove(0);
+        let mut updates = self.rows.updates(0);
+        let (_, is_applied) = updates.written.remove(0);
         if is_applied {
-            self.tell_all(&Input::Rows(news));
+            self.tell_all(&Input::Rows(updates));
         }
         is_applied
     }
@@ -166,15 +177,15 @@ impl Two {
 
     /// The calls for which an agent was called, with that agent.
     fn offers(&self) -> Vec<(u64, &str)> {
-        let orders = self.orders.iter();
-        let offers = orders.filter_map(|(call, order)| match order {
-            QueueOrder::Call { to, .. } => Some((*call, &**to)),
-            QueueOrder::CallBack(order) => Some((*call, &*order.agent)),
-            QueueOrder::Announce(_)
-            | QueueOrder::Withdraw
-            | QueueOrder::CallOff
-            | QueueOrder::GiveWay
-            | QueueOrder::HangUp(_) => None,
+        let commands = self.commands.iter();
+        let offers = commands.filter_map(|(call, command)| match command {
+            QueueCommand::Call { to, .. } => Some((*call, &**to)),
+            QueueCommand::CallBack(command) => Some((*call, &*command.agent)),
+            QueueCommand::Announce(_)
+            | QueueCommand::Withdraw
+            | QueueCommand::CallOff
+            | QueueCommand::GiveWay
+            | QueueCommand::HangUp(_) => None,
         });
         offers.collect()
     }
@@ -199,7 +210,7 @@ fn callers_of_two_nodes_are_served_in_the_order_of_their_arrival() {
 }
 
 #[test]
-fn a_caller_that_moves_keeps_its_place_and_its_agent() {
+fn a_caller_that_moves_keeps_its_position_and_its_agent() {
     let mut two = Two::new(&["a"], 10);
     two.switch("a", false);
     two.waits(0, 1, 0);
@@ -238,7 +249,7 @@ fn an_end_on_a_cut_off_node_frees_no_agent_whose_call_another_node_carries_on() 
 }
 
 #[test]
-fn an_end_on_a_cut_off_node_takes_no_place_from_a_caller_that_another_node_carries_on() {
+fn an_end_on_a_cut_off_node_takes_no_position_from_a_caller_that_another_node_carries_on() {
     let mut two = Two::new(&[], 9);
     two.waits(0, 1, 0);
     two.pass_s(0);
@@ -269,12 +280,12 @@ fn a_caller_that_has_died_with_its_node_frees_its_agent() {
 }
 
 #[test]
-fn of_two_callers_for_the_last_place_the_later_one_leaves() {
+fn of_two_callers_for_the_last_position_the_later_one_leaves() {
     let mut two = Two::new(&[], 1);
     two.waits(1, 2, 0);
     two.waits(0, 1, 0);
     two.pass_s(4);
-    assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Full))]);
+    assert_eq!(two.commands, [(1, QueueCommand::HangUp(QueueOutcome::Full))]);
 }
 
 #[test]
@@ -292,7 +303,7 @@ fn waiting_callers_keep_their_places_when_the_queue_gets_other_agents_and_fewer_
         assert_eq!(two.offers().last(), Some(&(call, "b")));
         two.report(node, call, CallReport::Over);
     }
-    assert_eq!(two.orders.len(), 3);
+    assert_eq!(two.commands.len(), 3);
 }
 
 #[test]
@@ -304,10 +315,10 @@ fn the_callers_of_a_removed_queue_are_hung_up_unless_it_soon_comes_back() {
     two.pass_s(3);
     two.configure(&[], 10);
     two.pass_s(6);
-    assert_eq!(two.orders, []);
+    assert_eq!(two.commands, []);
     two.tell_all(&Input::Configure(Arc::default()));
     two.pass_s(6);
-    assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Closed))]);
+    assert_eq!(two.commands, [(1, QueueCommand::HangUp(QueueOutcome::Closed))]);
     two.report(0, 1, CallReport::Over);
     two.pass_s(3);
     assert!(two.rows.rows().next().is_none() && two.nodes.iter().all(Dispatcher::is_idle));
@@ -385,7 +396,7 @@ proptest! {
 }
 
 #[test]
-fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor_is_hung_up() {
+fn a_successor_on_another_node_has_the_position_in_a_full_queue_and_its_predecessor_is_hung_up() {
     let mut two = Two::new(&[], 2);
     for call in [1, 2] {
         two.waits(0, call, 0);
@@ -393,12 +404,12 @@ fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor
     }
     two.succeeds(1);
     two.pass_s(0);
-    assert_eq!(std::mem::take(&mut two.orders), [(1, QueueOrder::GiveWay)]);
+    assert_eq!(std::mem::take(&mut two.commands), [(1, QueueCommand::GiveWay)]);
     two.report(0, 1, CallReport::Over);
     two.pass_s(5);
     two.configure(&["a"], 2);
     two.pass_s(1);
-    assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
+    assert!(matches!(two.commands[..], [(3, QueueCommand::Call { .. })]), "{:?}", two.commands);
 }
 
 #[test]
@@ -417,7 +428,7 @@ fn a_transferor_gives_way_also_if_its_node_learns_of_its_call_after_the_successo
         };
         two.report(0, call, CallReport::State(state));
         two.pass_s(1);
-        assert_eq!(two.orders, [(call, QueueOrder::GiveWay)]);
+        assert_eq!(two.commands, [(call, QueueCommand::GiveWay)]);
     }
 }
 
@@ -428,13 +439,13 @@ fn the_agent_of_a_transferor_waits_for_the_successor_and_not_for_the_next_caller
         two.waits(0, call, 0);
         two.pass_s(0);
     }
-    two.orders.clear();
+    two.commands.clear();
     // The successor's call is on another shard, whose report comes later.
     two.report(0, 1, CallReport::Moved);
     two.pass_s(0);
     two.succeeds(0);
     two.pass_s(1);
-    assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
+    assert!(matches!(two.commands[..], [(3, QueueCommand::Call { .. })]), "{:?}", two.commands);
 }
 
 #[test]
@@ -443,7 +454,7 @@ fn an_agent_that_has_refused_a_transferor_gets_its_successor_only_if_that_has_an
         let mut two = Two::new(&["a"], 5);
         two.waits(0, 1, 0);
         two.pass_s(0);
-        let Some((1, QueueOrder::Call { serial, .. })) = two.orders.pop() else { panic!() };
+        let Some((1, QueueCommand::Call { serial, .. })) = two.commands.pop() else { panic!() };
         let refused =
             WaitingCaller { failed: Some((serial, Miss::Refused)), ..two.arrival(0, None) };
         two.report(0, 1, CallReport::State(refused.into()));

@@ -1,4 +1,4 @@
-//! The message centres as a component of a node: their configuration, alarms and metrics.
+//! The SMSCs as a component of a node: their configuration, alarms and metrics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
 use sbc_config::Config;
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::net::Flow;
 use sbc_history::PersonalNumber;
 use sbc_runtime::ports::Port;
@@ -24,11 +24,11 @@ use sbc_store::lasting_rows::LastingRows;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use crate::contract::{Fates, Input, Origin, Status};
-use crate::driver::{Centre, NodeParts, Settings};
+use crate::contract::{DeliveryCounts, Input, Origin, Status};
+use crate::driver::{NodeParts, Settings, SmscHandle};
 use crate::erasure;
-use crate::folders::ALL_KINDS;
 use crate::session::LEAVE_WITHIN;
+use crate::shared::ALL_KINDS;
 
 /// The time for the last writes of a stop, and for its `unbind`.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
@@ -38,12 +38,12 @@ struct Sms {
     rows: LastingRows,
     node: NodeParts,
     runtime: tokio::runtime::Handle,
-    /// By the gateway's address. The task of a removed centre stays.
-    centres: Mutex<BTreeMap<SocketAddr, Centre>>,
+    /// By the gateway's address. The task of a removed SMSC stays.
+    smscs: Mutex<BTreeMap<SocketAddr, SmscHandle>>,
 }
 
 /// # Errors
-/// The CA of a centre cannot be read.
+/// The CA of an SMSC cannot be read.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let parts =
         NodeParts { shards: Arc::clone(&node.shards), cdrs: node.get()?, credit: node.find() };
@@ -51,7 +51,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         rows: LastingRows::new(node.member.clone(), ALL_KINDS, node.config.state_file(FILE)),
         node: parts,
         runtime: tokio::runtime::Handle::current(),
-        centres: Mutex::default(),
+        smscs: Mutex::default(),
     });
     Arc::clone(&sms).prepare(&node.config, &node.config)?();
     node.put::<Arc<dyn WaitingTexts>>(sms.clone());
@@ -60,10 +60,9 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 }
 
 impl Sms {
-    /// A centre whose settings stay keeps its bind.
-    fn settings(&self, config: &CentreConfig) -> anyhow::Result<Arc<Settings>> {
-        let known =
-            self.centres.lock().get(&config.peer).and_then(|it| it.settings.borrow().clone());
+    /// An SMSC whose settings stay keeps its bind.
+    fn settings(&self, config: &SmscConfig) -> anyhow::Result<Arc<Settings>> {
+        let known = self.smscs.lock().get(&config.peer).and_then(|it| it.settings.borrow().clone());
         if let Some(known) = known.filter(|known| known.config == *config) {
             return Ok(known);
         }
@@ -75,45 +74,45 @@ impl Sms {
         self.rows.feed("waiting SMS")
     }
 
-    /// `all` has a feed for each centre, in case it is new.
+    /// `all` has a feed for each SMSC, in case it is new.
     fn activate(&self, all: Vec<(Arc<Settings>, Feed)>) {
-        let mut centres = self.centres.lock();
+        let mut smscs = self.smscs.lock();
         let (all, feeds): (Vec<_>, Vec<_>) = all.into_iter().unzip();
         for (settings, feed) in all.iter().zip(feeds) {
-            let spawn = || Centre::spawn(feed, self.node.clone(), &self.runtime);
-            centres.entry(settings.config.peer).or_insert_with(spawn);
+            let spawn = || SmscHandle::spawn(feed, self.node.clone(), &self.runtime);
+            smscs.entry(settings.config.peer).or_insert_with(spawn);
         }
-        for (peer, centre) in centres.iter() {
+        for (peer, smsc) in smscs.iter() {
             let new = all.iter().find(|it| it.config.peer == *peer);
-            if centre.settings.borrow().as_ref().map(Arc::as_ptr) != new.map(Arc::as_ptr) {
-                centre.settings.send_replace(new.cloned());
+            if smsc.settings.borrow().as_ref().map(Arc::as_ptr) != new.map(Arc::as_ptr) {
+                smsc.settings.send_replace(new.cloned());
             }
         }
     }
 
-    /// The status of each centre, with the name of its trunk.
+    /// The status of each SMSC, with the name of its trunk.
     fn statuses(&self) -> Vec<(Arc<str>, Status)> {
-        let status = |centre: &Centre| {
-            let trunk = Arc::clone(&centre.settings.borrow().as_ref()?.config.trunk);
-            Some((trunk, centre.status.borrow().clone().unwrap_or_default()))
+        let status = |smsc: &SmscHandle| {
+            let trunk = Arc::clone(&smsc.settings.borrow().as_ref()?.config.trunk);
+            Some((trunk, smsc.status.borrow().clone().unwrap_or_default()))
         };
-        self.centres.lock().values().filter_map(status).collect()
+        self.smscs.lock().values().filter_map(status).collect()
     }
 }
 
 impl Port for Sms {
     fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
-        let centres = self.centres.lock();
-        let centre = centres.get(&flow.remote).filter(|it| it.settings.borrow().is_some());
-        let Some(centre) = centre else { return false };
-        let _ = centre.inbox.try_send(Input::Sip(Origin { shard, flow: *flow }, data.clone()));
+        let smscs = self.smscs.lock();
+        let smsc = smscs.get(&flow.remote).filter(|it| it.settings.borrow().is_some());
+        let Some(smsc) = smsc else { return false };
+        let _ = smsc.inbox.try_send(Input::Sip(Origin { shard, flow: *flow }, data.clone()));
         true
     }
 }
 
 impl Component for Sms {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let all = new.interconnect.centres.iter().map(|it| Ok((self.settings(it)?, self.feed()?)));
+        let all = new.interconnect.smscs.iter().map(|it| Ok((self.settings(it)?, self.feed()?)));
         let all = all.collect::<anyhow::Result<Vec<_>>>()?;
         Ok(Box::new(move || self.activate(all)))
     }
@@ -132,7 +131,7 @@ impl Component for Sms {
         let is_bound = self.statuses().iter().any(|(_, status)| status.is_bound);
         let wait = STOP_WITHIN + if is_bound { LEAVE_WITHIN } else { Duration::ZERO };
         self.activate(Vec::new());
-        let all: Vec<_> = self.centres.lock().values().map(|it| it.status.clone()).collect();
+        let all: Vec<_> = self.smscs.lock().values().map(|it| it.status.clone()).collect();
         let stopped = async {
             for mut status in all {
                 let _ = status.wait_for(Option::is_none).await;
@@ -159,7 +158,7 @@ impl Source for Sms {
     fn samples(&self, out: &mut Vec<Sample>) {
         for (trunk, status) in self.statuses() {
             let trunk = &trunk;
-            let Fates { submitted, delivered, failed, received, dropped } = status.fates;
+            let DeliveryCounts { submitted, delivered, failed, received, dropped } = status.counts;
             let results = ["submitted", "delivered", "failed", "received", "dropped"];
             for (result, count) in
                 results.into_iter().zip([submitted, delivered, failed, received, dropped])

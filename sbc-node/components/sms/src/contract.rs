@@ -3,18 +3,18 @@
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::net::INTERNAL;
 use sbc_contract::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
 use sbc_contract::{Cdr, RETURN_PATH_HEADER};
 pub use sbc_runtime::ports::Origin;
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
-pub use sbc_table::Standing;
-use sbc_table::{RowNews, Write};
+pub use sbc_table::NodeMembership;
+use sbc_table::{RowUpdates, Write};
 
-use crate::letter::Incoming;
+use crate::short_message::Incoming;
 
-/// A connection to the centre.
+/// A connection to the SMSC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Line {
     /// That of the transceiver or the transmitter.
@@ -24,7 +24,7 @@ pub enum Line {
 
 #[derive(Debug)]
 pub enum Input {
-    Rows(RowNews),
+    Rows(RowUpdates),
     /// A request or a response of the core.
     Sip(Origin, Bytes),
     /// These three belong to the last [`Output::Connect`] of a line. None comes after [`Output::Close`].
@@ -35,7 +35,7 @@ pub enum Input {
     /// The answer to the [`Output::Debit`] with this name. The error is a SIP status.
     Debited(String, Result<Option<TextDebit>, u16>),
     /// Ends the bind in good order, and binds again by these settings.
-    Configure(Box<CentreConfig>),
+    Configure(Box<SmscConfig>),
     /// Ends the bind in good order and for good, so that other nodes need not wait until this one is declared
     /// down.
     Stop,
@@ -93,9 +93,9 @@ impl Request {
     }
 }
 
-/// The number of messages that have met each fate on this node.
+/// The number of messages with each delivery status on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fates {
+pub struct DeliveryCounts {
     pub submitted: u64,
     pub delivered: u64,
     pub failed: u64,
@@ -105,8 +105,8 @@ pub struct Fates {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    pub fates: Fates,
-    /// The messages of the whole cluster that wait for the centre.
+    pub counts: DeliveryCounts,
+    /// The messages of the whole cluster that wait for the SMSC.
     pub waiting_out: usize,
     /// Those that wait for their user, with receipts.
     pub waiting_in: usize,

@@ -8,17 +8,17 @@ use bytes::Bytes;
 use rusmpp::CommandStatus;
 
 use crate::contract::Line;
-use crate::folders::{Folders, Step, Verdict};
 use crate::link::Ticket;
 use crate::pdu::Delivery;
+use crate::shared::{SharedState, Step, Verdict};
 use crate::submits::Setback;
 use crate::writes::Batch;
 
-/// The messages of the centre that may wait. It has to repeat further ones.
+/// The messages of the SMSC that may wait. It has to repeat further ones.
 const ARRIVALS_MAX: usize = 256;
 /// The interval of the search for due parts, and for receipts that can be matched now.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// A receipt waits this long for the responses to earlier submits, and then in a row. The centre may send
+/// A receipt waits this long for the responses to earlier submits, and then in a row. The SMSC may send
 /// nothing else until it is acknowledged.
 const EARLY_WAIT: Duration = Duration::from_secs(2);
 
@@ -119,12 +119,12 @@ impl Desk {
     }
 
     /// Begins the next task, if it is free.
-    pub(crate) fn work(&mut self, folders: &mut Folders) {
+    pub(crate) fn work(&mut self, shared: &mut SharedState) {
         if self.task.is_none() {
             let mut batch = Batch::default();
-            self.task = self.next_task(folders, &mut batch);
+            self.task = self.next_task(shared, &mut batch);
             if self.task.is_some() {
-                folders.writes.begin(Step::Desk, batch);
+                shared.writes.begin(Step::Desk, batch);
             }
         }
     }
@@ -134,31 +134,31 @@ impl Desk {
         self.arrivals.front().map(|arrival| arrival.until).filter(|_| self.task.is_none())
     }
 
-    pub(crate) fn sweep_deadline(&self, folders: &Folders) -> Option<Instant> {
-        (!folders.parts.is_empty() || !folders.unmatched.is_empty()).then_some(self.sweep_at)
+    pub(crate) fn sweep_deadline(&self, shared: &SharedState) -> Option<Instant> {
+        (!shared.parts.is_empty() || !shared.unmatched.is_empty()).then_some(self.sweep_at)
     }
 
-    pub(crate) fn sweep(&mut self, folders: &Folders) {
-        if folders.now.at < self.sweep_at {
+    pub(crate) fn sweep(&mut self, shared: &SharedState) {
+        if shared.now.at < self.sweep_at {
             return;
         }
-        self.sweep_at = folders.now.at + SWEEP_EVERY;
+        self.sweep_at = shared.now.at + SWEEP_EVERY;
         // The chores of the last sweep may still wait.
         if self.chores.iter().all(|chore| matches!(chore, Chore::Setback(_))) {
-            self.retry_receipts(folders);
-            self.chores.extend(folders.due_parts().map(|key| Chore::Join(key.to_owned())));
+            self.retry_receipts(shared);
+            self.chores.extend(shared.due_parts().map(|key| Chore::Join(key.to_owned())));
         }
     }
 
     /// Takes the end of a [`Step::Desk`].
-    pub(crate) fn end_task(&mut self, folders: &Folders, is_written: bool) -> Option<Done> {
+    pub(crate) fn end_task(&mut self, shared: &SharedState, is_written: bool) -> Option<Done> {
         debug_assert!(self.task.is_some(), "the end of a task of another session");
         match self.task.take()? {
             Task::Store { to, verdict, bases } => {
-                if folders.bases.value(&folders.centre) != bases.as_ref() {
-                    self.retry_receipts(folders);
+                if shared.bases.value(&shared.smsc) != bases.as_ref() {
+                    self.retry_receipts(shared);
                 }
-                // The centre repeats every message that is not acknowledged.
+                // The SMSC repeats every message that is not acknowledged.
                 let status = match verdict {
                     Verdict::Stored if is_written => CommandStatus::EsmeRok,
                     Verdict::Stored | Verdict::Later => CommandStatus::EsmeRxTAppn,
@@ -176,17 +176,17 @@ impl Desk {
         self.unsettled.values().any(|number| *number <= submits)
     }
 
-    fn retry_receipts(&mut self, folders: &Folders) {
+    fn retry_receipts(&mut self, shared: &SharedState) {
         let oldest = self.unsettled.values().min();
         self.parked.retain(|_, submits| oldest.is_some_and(|oldest| *oldest <= *submits));
         self.chores.retain(|chore| !matches!(chore, Chore::RetryReceipt(_)));
-        let keys = folders.unmatched.keys_from("").filter(|key| !self.parked.contains_key(*key));
+        let keys = shared.unmatched.keys_from("").filter(|key| !self.parked.contains_key(*key));
         self.chores.extend(keys.map(|key| Chore::RetryReceipt(key.to_owned())));
     }
 
-    fn next_task(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
+    fn next_task(&mut self, shared: &mut SharedState, batch: &mut Batch) -> Option<Task> {
         if (self.prefers_arrival || self.chores.is_empty())
-            && let Some(task) = self.take_arrival(folders, batch)
+            && let Some(task) = self.take_arrival(shared, batch)
         {
             self.prefers_arrival = false;
             return Some(task);
@@ -194,31 +194,31 @@ impl Desk {
         let chore = self.chores.pop_front()?;
         self.prefers_arrival = true;
         match chore {
-            Chore::Setback(it) => return Some(Task::Setback(folders.take_setback(batch, it))),
-            Chore::Join(key) => folders.join(batch, &key),
-            Chore::RetryReceipt(key) => folders.retry_receipt(batch, &key),
+            Chore::Setback(it) => return Some(Task::Setback(shared.take_setback(batch, it))),
+            Chore::Join(key) => shared.join(batch, &key),
+            Chore::RetryReceipt(key) => shared.retry_receipt(batch, &key),
         }
         Some(Task::Sweep)
     }
 
-    fn take_arrival(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
+    fn take_arrival(&mut self, shared: &mut SharedState, batch: &mut Batch) -> Option<Task> {
         let waits = |it: &Arrival| {
             matches!(it.delivery, Delivery::Receipt(_))
                 && self.is_early(it.submits)
-                && folders.now.at < it.until
+                && shared.now.at < it.until
         };
         let next = self.arrivals.iter().position(|arrival| !waits(arrival))?;
         let Arrival { to, delivery, submits, .. } = self.arrivals.remove(next)?;
-        let bases = folders.bases.value(&folders.centre).cloned();
+        let bases = shared.bases.value(&shared.smsc).cloned();
         let verdict = match delivery {
             Delivery::Nothing => Verdict::Stored,
-            Delivery::Text(piece) => folders.take_text(batch, piece),
+            Delivery::Text(piece) => shared.take_text(batch, piece),
             Delivery::Receipt(receipt) if self.is_early(submits) => {
-                let (key, verdict) = folders.park_receipt(batch, &receipt);
+                let (key, verdict) = shared.park_receipt(batch, &receipt);
                 self.parked.extend((verdict == Verdict::Stored).then_some((key, submits)));
                 verdict
             }
-            Delivery::Receipt(receipt) => folders.take_receipt(batch, &receipt),
+            Delivery::Receipt(receipt) => shared.take_receipt(batch, &receipt),
         };
         Some(Task::Store { to, verdict, bases })
     }

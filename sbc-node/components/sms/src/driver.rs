@@ -1,4 +1,4 @@
-//! Runs the gateway of one centre in a task, and each of its connections in another.
+//! Runs the gateway of one SMSC in a task, and each of its connections in another.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::FuturesUnordered;
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::writer::CdrSink;
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::{Driver, Machine, Pace};
 use sbc_runtime::ports::{flow_of, name_call, send_to_core};
@@ -26,19 +26,19 @@ use crate::gateway::Gateway;
 const INBOX_MAX: usize = 16_384;
 
 pub(crate) struct Settings {
-    pub(crate) config: CentreConfig,
+    pub(crate) config: SmscConfig,
     server: Server,
 }
 
 impl Settings {
-    pub(crate) fn new(config: &CentreConfig) -> anyhow::Result<Settings> {
+    pub(crate) fn new(config: &SmscConfig) -> anyhow::Result<Settings> {
         let server = Server::new(config.server.clone(), config.has_tls, config.ca.as_deref())?;
         Ok(Settings { config: config.clone(), server })
     }
 }
 
 /// The ends of a [`Task`].
-pub(crate) struct Centre {
+pub(crate) struct SmscHandle {
     /// `None` stops its gateway.
     pub(crate) settings: watch::Sender<Option<Arc<Settings>>>,
     pub(crate) inbox: mpsc::Sender<Input>,
@@ -60,7 +60,7 @@ struct Task {
     inbox: mpsc::Receiver<Input>,
     status: watch::Sender<Option<Status>>,
     connections: Connections,
-    /// The gateway bounds them by the room in its folder.
+    /// The gateway bounds them by the room in its queue.
     debits: FuturesUnordered<BoxFuture<'static, Input>>,
 }
 
@@ -89,9 +89,13 @@ fn input_of(line: Line, event: ConnectionEvent) -> Input {
     }
 }
 
-impl Centre {
-    /// Starts the task of a centre that has no settings yet.
-    pub(crate) fn spawn(feed: Feed, node: NodeParts, runtime: &tokio::runtime::Handle) -> Centre {
+impl SmscHandle {
+    /// Starts the task of an SMSC that has no settings yet.
+    pub(crate) fn spawn(
+        feed: Feed,
+        node: NodeParts,
+        runtime: &tokio::runtime::Handle,
+    ) -> SmscHandle {
         let (settings, own_settings) = watch::channel(None);
         let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
         let (own_status, status) = watch::channel(None);
@@ -105,7 +109,7 @@ impl Centre {
             debits: FuturesUnordered::new(),
         };
         runtime.spawn(supervised("message centre", task.run(driver)));
-        Centre { settings, inbox, status }
+        SmscHandle { settings, inbox, status }
     }
 }
 
@@ -117,7 +121,7 @@ impl Task {
                 let config = settings.config.clone();
                 let gateway =
                     Gateway::new(config, driver.feed.node(), driver.now(), rand::random());
-                // A new gateway needs all rows. It runs until its centre is removed.
+                // A new gateway needs all rows. It runs until its SMSC is removed.
                 driver.feed.rewind();
                 driver
                     .run(Running { task: &mut self, gateway, settings, inputs: Vec::new() })
@@ -125,7 +129,7 @@ impl Task {
                 self.status.send_replace(None);
                 continue;
             }
-            // The last messages for a removed centre must not wait until it returns.
+            // The last messages for a removed SMSC must not wait until it returns.
             while self.inbox.try_recv().is_ok() {}
             if self.settings.changed().await.is_err() {
                 // The process ends.
@@ -151,8 +155,8 @@ impl Machine for Running<'_> {
 
     async fn handle(&mut self, driver: &mut Driver) {
         let now = driver.now();
-        self.inputs.insert(0, Input::Rows(driver.feed.news()));
-        self.gateway.handle(now, &driver.feed.standing(), self.inputs.drain(..));
+        self.inputs.insert(0, Input::Rows(driver.feed.updates()));
+        self.gateway.handle(now, &driver.feed.membership(), self.inputs.drain(..));
     }
 
     fn poll(&mut self) -> Option<Output> {

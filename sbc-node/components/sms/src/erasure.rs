@@ -1,4 +1,4 @@
-//! Erases a person's number from the rows of all centres, also from those of a centre that is gone.
+//! Erases a person's number from the rows of all SMSCs, also from those of an SMSC that is gone.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use sbc_store::feed::Feed;
 use sbc_table::item_kinds::{SMS_CLOSED, SMS_JOINED, SMS_TALLIES};
 use sbc_table::{JsonRow, Row, Terms, Write};
 
-use crate::folders::{Closed, Parts, Report};
-use crate::letter::{Incoming, Outgoing, Submitted};
 use crate::receipt::Receipt;
+use crate::shared::{Closed, Parts, Report};
+use crate::short_message::{Incoming, Outgoing, Submitted};
 use crate::turns::recipient;
 
 /// A gateway may change a row between its search and its deletion.
@@ -44,13 +44,13 @@ pub(crate) async fn erase(
 
 async fn search(feed: &mut Feed, number: &PersonalNumber) -> Vec<(String, Bytes)> {
     feed.rewind();
-    let mut news = feed.news();
-    while !news.are_all {
+    let mut updates = feed.updates();
+    while !updates.are_all {
         feed.changed().await;
-        news = feed.news();
+        updates = feed.updates();
     }
     // A later change of a name counts.
-    let rows: BTreeMap<_, _> = news.changes.into_iter().collect();
+    let rows: BTreeMap<_, _> = updates.changes.into_iter().collect();
     let rows = rows.into_iter().filter_map(|(name, value)| Some((name, value?)));
     rows.filter(|(name, value)| has_number(name, value, number)).collect()
 }
@@ -66,7 +66,7 @@ async fn delete(feed: &mut Feed, rows: &[(String, Bytes)]) -> u64 {
     let mut ends = Vec::new();
     while ends.len() < rows.len() {
         feed.changed().await;
-        ends.extend(feed.news().written);
+        ends.extend(feed.updates().written);
     }
     ends.iter().filter(|(name, is_applied)| *is_applied && is_message(name)).count() as u64
 }

@@ -5,16 +5,18 @@ use sbc_config::interconnect::Alphabet;
 use sbc_contract::sip::{Limits, parse};
 use sbc_contract::{TEXT_SENDER_HEADER, TextSender};
 
-use crate::letter::Outgoing;
 use crate::pdu::{self, Delivery, Piece};
+use crate::short_message::Outgoing;
 use crate::{matching, text};
 
-/// No PDU of a centre and no MESSAGE makes the gateway panic, and the place of a part is possible.
+/// No PDU of an SMSC and no MESSAGE makes the gateway panic, and the place of a part is possible.
 pub fn fuzz_sms(data: &[u8]) {
     for id in [pdu::DELIVER_SM, pdu::DATA_SM] {
         match pdu::delivery(id, data) {
-            Some(Delivery::Text(Piece { coding, place, data, .. })) => {
-                assert!(place.is_none_or(|place| (1..=place.total).contains(&place.number)));
+            Some(Delivery::Text(Piece { coding, position, data, .. })) => {
+                assert!(
+                    position.is_none_or(|position| (1..=position.total).contains(&position.number))
+                );
                 text::decode(coding, Alphabet::Gsm, &data);
             }
             Some(Delivery::Receipt(receipt)) => {

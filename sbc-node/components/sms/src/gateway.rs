@@ -1,28 +1,28 @@
-//! The state machine of one message centre on one node. It holds the bind whenever no other live node does.
+//! The state machine of one SMSC on one node. It holds the bind whenever no other live node does.
 
 use std::time::{Duration, Instant};
 
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::WallClock;
 use sbc_contract::sip::{Limits, parse};
 use sbc_table::Write;
 
-use crate::contract::{Input, Output, Standing, Status};
-use crate::folders::{Folders, Step};
+use crate::contract::{Input, NodeMembership, Output, Status};
 use crate::intake::Intake;
 use crate::link::Fault;
 use crate::phones::Phones;
 use crate::session::Session;
+use crate::shared::{SharedState, Step};
 
-/// A silent phone must not keep other nodes from the centre.
+/// A silent phone must not keep other nodes from the SMSC.
 const CLEAR_WITHIN: Duration = Duration::from_secs(5);
 /// The next holder sends every message again that a phone has not answered by then.
 const PHONES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Call [`Gateway::handle`] with all inputs that have come, and with none once [`Gateway::deadline`] has passed
-/// or the [`Standing`] has changed. Then drain [`Gateway::poll`].
+/// or the [`NodeMembership`] has changed. Then drain [`Gateway::poll`].
 pub struct Gateway {
-    folders: Folders,
+    shared: SharedState,
     intake: Intake,
     phones: Phones,
     role: Role,
@@ -37,7 +37,7 @@ enum Role {
         session: Box<Session>,
         was_bound: bool,
     },
-    /// The centre cannot be reached. The holder does the work that needs none.
+    /// The SMSC cannot be reached. The holder does the work that needs none.
     Clearing {
         until: Instant,
         session: Box<Session>,
@@ -52,9 +52,9 @@ enum Role {
 
 impl Gateway {
     /// `node` is the id of this node in its cluster, and `seed` the source of all randomness.
-    pub fn new(config: CentreConfig, node: u64, now: WallClock, seed: u64) -> Gateway {
+    pub fn new(config: SmscConfig, node: u64, now: WallClock, seed: u64) -> Gateway {
         Gateway {
-            folders: Folders::new(config, node, now, seed),
+            shared: SharedState::new(config, node, now, seed),
             intake: Intake::default(),
             phones: Phones::default(),
             role: Role::Standby,
@@ -66,35 +66,35 @@ impl Gateway {
     pub fn handle(
         &mut self,
         now: WallClock,
-        standing: &Standing,
+        membership: &NodeMembership,
         inputs: impl IntoIterator<Item = Input>,
     ) {
-        self.folders.now = now;
-        self.folders.live_nodes.clone_from(&standing.live_nodes);
+        self.shared.now = now;
+        self.shared.live_nodes.clone_from(&membership.live_nodes);
         for input in inputs {
             self.take(input);
         }
         loop {
-            while let Some((step, is_written)) = self.folders.writes.poll_end() {
+            while let Some((step, is_written)) = self.shared.writes.poll_end() {
                 self.end(step, is_written);
             }
-            self.hold_bind(standing);
+            self.hold_bind(membership);
             self.in_session(Session::work);
             let is_sender = self.is_sender();
-            self.phones.work(&mut self.folders, is_sender);
-            if !self.end_finished_session() && !self.folders.writes.has_ends() {
+            self.phones.work(&mut self.shared, is_sender);
+            if !self.end_finished_session() && !self.shared.writes.has_ends() {
                 break;
             }
         }
         if let Role::Holding { session, .. } = &mut self.role {
-            session.flush(&mut self.folders);
+            session.flush(&mut self.shared);
         }
-        debug_assert!(!self.is_bound() || standing.has_lease, "it submits without a lease");
+        debug_assert!(!self.is_bound() || membership.has_lease, "it submits without a lease");
         debug_assert!(self.deadline().is_none_or(|at| at > now.at), "a timer has not been handled");
     }
 
     pub fn poll(&mut self) -> Option<Output> {
-        let Folders { out, writes, .. } = &mut self.folders;
+        let SharedState { out, writes, .. } = &mut self.shared;
         out.pop_front()
             .or_else(|| writes.poll_refund().map(|(debit, parts)| Output::Refund(debit, parts)))
             .or_else(|| writes.poll().map(Output::Write))
@@ -102,22 +102,22 @@ impl Gateway {
 
     pub fn deadline(&self) -> Option<Instant> {
         let (of_role, session) = match &self.role {
-            Role::Standby => (self.folders.claim.deadline(), None),
+            Role::Standby => (self.shared.claim.deadline(), None),
             Role::Holding { session, .. } => (None, Some(session)),
             Role::Clearing { until, session } => (Some(*until), Some(session)),
             Role::Leaving { until, .. } => {
-                (Some(*until).filter(|at| *at > self.folders.now.at), None)
+                (Some(*until).filter(|at| *at > self.shared.now.at), None)
             }
         };
-        let of_session = session.and_then(|session| session.deadline(&self.folders));
-        let of_phones = self.phones.deadline(&self.folders, self.is_sender());
+        let of_session = session.and_then(|session| session.deadline(&self.shared));
+        let of_phones = self.phones.deadline(&self.shared, self.is_sender());
         [of_role, of_session, of_phones].into_iter().flatten().min()
     }
 
     pub fn status(&self) -> Status {
-        let Folders { fates, outgoing, incoming, reports, .. } = &self.folders;
+        let SharedState { counts, outgoing, incoming, reports, .. } = &self.shared;
         Status {
-            fates: *fates,
+            counts: *counts,
             waiting_out: outgoing.rows.len(),
             waiting_in: incoming.rows.len() + reports.rows.len(),
             is_bound: self.is_bound(),
@@ -127,12 +127,12 @@ impl Gateway {
 
     /// Whether it has done all that [`Input::Stop`] asks for, and no write is open.
     pub fn is_stopped(&self) -> bool {
-        let is_free = self.folders.claim.is_free();
+        let is_free = self.shared.claim.is_free();
         self.is_stopping && is_free && !self.is_writing() && self.intake.is_idle()
     }
 
     pub fn is_writing(&self) -> bool {
-        self.folders.writes.steps().next().is_some()
+        self.shared.writes.steps().next().is_some()
     }
 
     fn is_bound(&self) -> bool {
@@ -150,36 +150,34 @@ impl Gateway {
 
     fn take(&mut self, input: Input) {
         match input {
-            Input::Rows(news) => self.folders.take(&news),
+            Input::Rows(updates) => self.shared.take(&updates),
             Input::Sip(origin, data) => match parse(data, &Limits::NONE) {
-                Ok(it) if it.is_request() => self.intake.receive(&mut self.folders, origin, &it),
-                Ok(response) => self.phones.take_response(&mut self.folders, &response),
+                Ok(it) if it.is_request() => self.intake.receive(&mut self.shared, origin, &it),
+                Ok(response) => self.phones.take_response(&mut self.shared, &response),
                 Err(_) => {}
             },
-            Input::Debited(branch, result) => {
-                self.intake.debited(&mut self.folders, branch, result)
-            }
+            Input::Debited(branch, result) => self.intake.debited(&mut self.shared, branch, result),
             Input::Connected(line) => {
                 if let Role::Holding { session, .. } = &mut self.role {
-                    session.connected(&self.folders, line);
+                    session.connected(&self.shared, line);
                 }
             }
             Input::Received(line, data) => {
-                self.in_session(|session, folders| session.receive(folders, line, &data));
+                self.in_session(|session, shared| session.receive(shared, line, &data));
                 if let Role::Holding { session, was_bound, .. } = &mut self.role
                     && session.is_bound()
                     && !std::mem::replace(was_bound, true)
                 {
                     self.fault = None;
-                    self.write_claim(self.folders.claim.mark_bound());
+                    self.write_claim(self.shared.claim.mark_bound());
                 }
             }
             Input::Closed(why) => self.fail(&Fault::Connection(why)),
             Input::Configure(config) => {
-                self.folders.config = *config;
-                self.folders.claim.hurry();
+                self.shared.config = *config;
+                self.shared.claim.hurry();
                 if let Role::Holding { session, .. } = &mut self.role {
-                    session.leave(self.folders.now.at);
+                    session.leave(self.shared.now.at);
                 }
             }
             Input::Stop => self.is_stopping = true,
@@ -189,43 +187,41 @@ impl Gateway {
     fn end(&mut self, step: Step, is_written: bool) {
         match step {
             Step::Holder => self.end_of_holder_write(is_written),
-            Step::Accept(branch) => self.intake.stored(&mut self.folders, branch, is_written),
+            Step::Accept(branch) => self.intake.stored(&mut self.shared, branch, is_written),
             Step::Withdraw => {}
-            Step::Finish(folder, key) => {
-                self.phones.finished(&mut self.folders, folder, &key, is_written)
+            Step::Finish(queue, key) => {
+                self.phones.finished(&mut self.shared, queue, &key, is_written)
             }
-            Step::Submit(key) => {
-                self.in_session(|it, folders| it.settled(folders, &key, is_written))
-            }
-            Step::Desk => self.in_session(|it, folders| it.end_task(folders, is_written)),
+            Step::Submit(key) => self.in_session(|it, shared| it.settled(shared, &key, is_written)),
+            Step::Desk => self.in_session(|it, shared| it.end_task(shared, is_written)),
         }
     }
 
     fn end_of_holder_write(&mut self, is_written: bool) {
-        if self.folders.claim.written(self.folders.now.at, is_written) {
-            let session = Box::new(Session::connect(&mut self.folders));
+        if self.shared.claim.written(self.shared.now.at, is_written) {
+            let session = Box::new(Session::connect(&mut self.shared));
             self.role = Role::Holding { session, was_bound: false };
         }
     }
 
-    fn hold_bind(&mut self, standing: &Standing) {
-        let now = self.folders.now.at;
-        let may_work = standing.has_lease && self.folders.claim.is_own();
+    fn hold_bind(&mut self, membership: &NodeMembership) {
+        let now = self.shared.now.at;
+        let may_work = membership.has_lease && self.shared.claim.is_own();
         if !may_work {
             self.fail(&Fault::Deposed);
             // The next holder may have finished these texts, and a write would bring one back.
-            self.folders.writes.refuse(|step| matches!(step, Step::Submit(_) | Step::Desk));
+            self.shared.writes.refuse(|step| matches!(step, Step::Submit(_) | Step::Desk));
         }
         let is_leaving_done = self.is_leaving_done();
         match &mut self.role {
-            Role::Standby => self.try_claim(standing),
+            Role::Standby => self.try_claim(membership),
             Role::Holding { session, .. } if self.is_stopping => session.leave(now),
             Role::Leaving { .. } if !is_leaving_done => {}
             Role::Leaving { needs_clearing: true, .. } if may_work && !self.is_stopping => {
-                let session = Box::new(Session::without_connections(&mut self.folders));
+                let session = Box::new(Session::without_connections(&mut self.shared));
                 self.role = Role::Clearing { until: now + CLEAR_WITHIN, session };
             }
-            Role::Leaving { .. } => self.release(standing),
+            Role::Leaving { .. } => self.release(membership),
             Role::Holding { .. } | Role::Clearing { .. } => {}
         }
     }
@@ -233,23 +229,23 @@ impl Gateway {
     /// Whether a session has ended, with all its writes.
     fn is_leaving_done(&self) -> bool {
         let Role::Leaving { until, .. } = self.role else { return false };
-        let is_late = until <= self.folders.now.at;
+        let is_late = until <= self.shared.now.at;
         let holds_up = |step: &Step| match step {
             Step::Holder | Step::Submit(_) | Step::Desk => true,
             Step::Finish(..) => !is_late,
             Step::Accept(_) | Step::Withdraw => false,
         };
-        (is_late || self.phones.is_idle()) && !self.folders.writes.steps().any(holds_up)
+        (is_late || self.phones.is_idle()) && !self.shared.writes.steps().any(holds_up)
     }
 
     /// Ends a session that has done its work. Returns whether the next role can begin.
     fn end_finished_session(&mut self) -> bool {
         let is_finished = match &self.role {
-            Role::Holding { session, .. } => session.is_over(&self.folders),
+            Role::Holding { session, .. } => session.is_over(&self.shared),
             Role::Clearing { until, session } => {
-                let is_done = session.is_over(&self.folders) && self.phones.is_idle();
+                let is_done = session.is_over(&self.shared) && self.phones.is_idle();
                 // The deletion of a message lets the next one for its user go.
-                (is_done && !self.is_writing()) || self.is_stopping || *until <= self.folders.now.at
+                (is_done && !self.is_writing()) || self.is_stopping || *until <= self.shared.now.at
             }
             Role::Standby | Role::Leaving { .. } => false,
         };
@@ -259,32 +255,35 @@ impl Gateway {
         self.is_leaving_done()
     }
 
-    fn try_claim(&mut self, standing: &Standing) {
-        let claim = &mut self.folders.claim;
-        if standing.has_lease && claim.is_bound_elsewhere(&standing.live_nodes) {
+    fn try_claim(&mut self, membership: &NodeMembership) {
+        let claim = &mut self.shared.claim;
+        if membership.has_lease && claim.is_bound_elsewhere(&membership.live_nodes) {
             self.fault = None;
         }
-        let write = claim.pursue(self.folders.now.at, standing, !self.is_stopping);
+        let write = claim.pursue(self.shared.now.at, membership, !self.is_stopping);
         self.write_claim(write);
     }
 
-    fn release(&mut self, standing: &Standing) {
+    fn release(&mut self, membership: &NodeMembership) {
         // A node that stops without a majority would wait for the write in vain.
-        let may_write = standing.has_lease || !self.is_stopping;
-        let write = self.folders.claim.release(self.folders.now.at, may_write);
+        let may_write = membership.has_lease || !self.is_stopping;
+        let write = self.shared.claim.release(self.shared.now.at, may_write);
         self.write_claim(write);
         self.role = Role::Standby;
     }
 
     fn write_claim(&mut self, write: Option<Write>) {
         if let Some(write) = write {
-            self.folders.begin(Step::Holder, write);
+            self.shared.begin(Step::Holder, write);
         }
     }
 
-    fn in_session(&mut self, act: impl FnOnce(&mut Session, &mut Folders) -> Result<(), Fault>) {
+    fn in_session(
+        &mut self,
+        act: impl FnOnce(&mut Session, &mut SharedState) -> Result<(), Fault>,
+    ) {
         if let Role::Holding { session, .. } | Role::Clearing { session, .. } = &mut self.role
-            && let Err(fault) = act(session, &mut self.folders)
+            && let Err(fault) = act(session, &mut self.shared)
         {
             self.fail(&fault);
         }
@@ -292,18 +291,18 @@ impl Gateway {
 
     /// Ends the session, if there is one. Returns whether that has cost a bind which was still wanted.
     fn close(&mut self) -> bool {
-        let until = self.folders.now.at + PHONES_WITHIN;
+        let until = self.shared.now.at + PHONES_WITHIN;
         match std::mem::replace(&mut self.role, Role::Leaving { until, needs_clearing: false }) {
             Role::Holding { session, was_bound } => {
                 let is_wanted = !session.is_leaving();
                 if is_wanted {
-                    self.folders.claim.note_loss(self.folders.now.at);
+                    self.shared.claim.note_loss(self.shared.now.at);
                 }
-                session.close(&mut self.folders);
+                session.close(&mut self.shared);
                 self.role = Role::Leaving { until, needs_clearing: is_wanted && !was_bound };
                 return is_wanted;
             }
-            Role::Clearing { session, .. } => session.close(&mut self.folders),
+            Role::Clearing { session, .. } => session.close(&mut self.shared),
             role @ (Role::Standby | Role::Leaving { .. }) => self.role = role,
         }
         false
@@ -313,7 +312,7 @@ impl Gateway {
         if !self.close() {
             return;
         }
-        let CentreConfig { server: (host, port), trunk, .. } = &self.folders.config;
+        let SmscConfig { server: (host, port), trunk, .. } = &self.shared.config;
         let why = format!("{host}:{port}: {fault}");
         if self.fault.as_ref() != Some(&why) {
             tracing::warn!(%trunk, error = why, "no bind to the SMSC");

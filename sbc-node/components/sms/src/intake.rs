@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rand::Rng as _;
 use sbc_contract::sip::{self, HeaderName, Message, Method};
-use sbc_contract::{TEXT_SENDER_HEADER, TextFate, TextSender};
+use sbc_contract::{DeliveryStatus, TEXT_SENDER_HEADER, TextSender};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 
 use crate::contract::{Origin, Output};
-use crate::folders::{Folders, Step, WAITING_TTL};
-use crate::letter::{Outgoing, Owner};
 use crate::quota::Quota;
+use crate::shared::{SharedState, Step, WAITING_TTL};
+use crate::short_message::{Outgoing, Owner};
 use crate::{record, text};
 
 /// The requests whose retransmissions are recognised after their response. They come only while that is due.
@@ -43,19 +43,19 @@ impl Intake {
         self.accepting.is_empty()
     }
 
-    pub(crate) fn receive(&mut self, folders: &mut Folders, origin: Origin, request: &Message) {
+    pub(crate) fn receive(&mut self, shared: &mut SharedState, origin: Origin, request: &Message) {
         let status = match request.method() {
-            Some(Method::Message) => self.take_message(folders, origin, request),
+            Some(Method::Message) => self.take_message(shared, origin, request),
             Some(Method::Ack) | None => None,
             Some(Method::Options | Method::Cancel) => Some((200, "")),
             Some(_) => Some((405, "")),
         };
-        folders.out.extend(status.map(|it| Output::Response(origin, response(request, it))));
+        shared.out.extend(status.map(|it| Output::Response(origin, response(request, it))));
     }
 
     pub(crate) fn debited(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         branch: String,
         result: Result<Option<TextDebit>, u16>,
     ) {
@@ -63,45 +63,50 @@ impl Intake {
         match result {
             Ok(debit) => {
                 message.debit = debit;
-                let write = folders.outgoing.rows.put(key, message, WAITING_TTL);
-                folders.begin(Step::Accept(branch), write);
+                let write = shared.outgoing.rows.put(key, message, WAITING_TTL);
+                shared.begin(Step::Accept(branch), write);
             }
             Err(status) => {
-                // After a failure of the charging system, the core may try another centre.
+                // After a failure of the charging system, the core may try another SMSC.
                 if status < 500 {
-                    folders.record_sent(key, message, TextFate::NoCredit, Some(status.to_string()));
+                    shared.record_sent(
+                        key,
+                        message,
+                        DeliveryStatus::NoCredit,
+                        Some(status.to_string()),
+                    );
                 }
-                self.answer(folders, branch, status);
+                self.answer(shared, branch, status);
             }
         }
     }
 
     /// Takes the end of a [`Step::Accept`].
-    pub(crate) fn stored(&mut self, folders: &mut Folders, branch: String, is_written: bool) {
+    pub(crate) fn stored(&mut self, shared: &mut SharedState, branch: String, is_written: bool) {
         // A write that was not confirmed may still be applied. The writes of a node keep their order.
         if let Some(Accepting { key, .. }) = self.accepting.get(&branch).filter(|_| !is_written) {
-            let write = folders.outgoing.rows.delete(key);
-            folders.begin(Step::Withdraw, write);
+            let write = shared.outgoing.rows.delete(key);
+            shared.begin(Step::Withdraw, write);
         }
         // RFC 3428 §7: a gateway answers 202.
-        self.answer(folders, branch, if is_written { 202 } else { 503 });
+        self.answer(shared, branch, if is_written { 202 } else { 503 });
     }
 
-    fn answer(&mut self, folders: &mut Folders, branch: String, status: u16) {
+    fn answer(&mut self, shared: &mut SharedState, branch: String, status: u16) {
         let Some(accepting) = self.accepting.remove(&branch) else { return };
         let Accepting { origin, request, message, parts, .. } = accepting;
         if status >= 300 {
             self.quota.give_back(sender_of(&message), parts);
-            folders.out.extend(message.debit.map(|debit| Output::Refund(debit, parts)));
+            shared.out.extend(message.debit.map(|debit| Output::Refund(debit, parts)));
         }
         self.remember(branch, (status, ""));
-        folders.out.push_back(Output::Response(origin, response(&request, (status, ""))));
+        shared.out.push_back(Output::Response(origin, response(&request, (status, ""))));
     }
 
     /// Returns the response, unless that has to wait.
     fn take_message(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         origin: Origin,
         request: &Message,
     ) -> Option<Status> {
@@ -113,14 +118,14 @@ impl Intake {
             return Some(*status);
         }
         let sender = request.other(TEXT_SENDER_HEADER).and_then(TextSender::parse);
-        let (message, parts) = match self.admit(folders, request, sender.as_ref()) {
+        let (message, parts) = match self.admit(shared, request, sender.as_ref()) {
             Ok(admitted) => admitted,
             Err(refusal) => {
                 self.remember(branch, refusal);
                 return Some(refusal);
             }
         };
-        let key = folders.next_key(&message.to);
+        let key = shared.next_key(&message.to);
         let charge = sender.and_then(|TextSender { trunk, payer, .. }| {
             let id = record::id_of(&key).to_string();
             let called = message.to.clone();
@@ -129,8 +134,8 @@ impl Intake {
         let accepting = Accepting { origin, request: request.clone(), key, message, parts };
         self.accepting.insert(branch.clone(), accepting);
         match charge {
-            Some(charge) => folders.out.push_back(Output::Debit(branch, charge)),
-            None => self.debited(folders, branch, Ok(None)),
+            Some(charge) => shared.out.push_back(Output::Debit(branch, charge)),
+            None => self.debited(shared, branch, Ok(None)),
         }
         None
     }
@@ -138,23 +143,23 @@ impl Intake {
     /// The text with the number of its parts.
     fn admit(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         request: &Message,
         sender: Option<&TextSender>,
     ) -> Result<(Outgoing, u32), Status> {
-        let [reference, ..] = folders.rng.next_u32().to_le_bytes();
-        let alphabet = folders.config.alphabet;
+        let [reference, ..] = shared.rng.next_u32().to_le_bytes();
+        let alphabet = shared.config.alphabet;
         let message = Outgoing { reference, ..Outgoing::of(request, sender, alphabet)? };
-        // The last target of a route keeps the text, until any of the route's centres is bound.
-        if sender.is_some_and(|sender| sender.has_next) && !folders.is_bound(&folders.centre) {
+        // The last target of a route keeps the text, until any of the route's SMSCs is bound.
+        if sender.is_some_and(|sender| sender.has_next) && !shared.is_bound(&shared.smsc) {
             return Err((503, "No Bind"));
         }
-        if !folders.outgoing.has_room(message.share(), self.accepting.len()) {
+        if !shared.outgoing.has_room(message.share(), self.accepting.len()) {
             return Err((503, ""));
         }
         let parts = u32::try_from(text::split(&message.text, alphabet).1.len()).unwrap_or(u32::MAX);
-        if let Some(max) = folders.config.max_per_day
-            && !self.quota.take(folders.now.at, sender_of(&message), parts, max)
+        if let Some(max) = shared.config.max_per_day
+            && !self.quota.take(shared.now.at, sender_of(&message), parts, max)
         {
             return Err((403, "Daily Limit Reached"));
         }

@@ -1,4 +1,4 @@
-//! The gateway to message centres. To the core it is the peer of a trunk, on the internal interface.
+//! The gateway to SMSCs. To the core it is the peer of a trunk, on the internal interface.
 //!
 //! ```text
 //! any node:    MESSAGE ─▶ credit ─▶ row ─▶ 202
@@ -6,7 +6,7 @@
 //!                                                      row ─▶ MESSAGE, by the routes of the trunk
 //! ```
 //!
-//! [`Gateway`] is a state machine without I/O, one for each centre on each node. All that must last is in rows,
+//! [`Gateway`] is a state machine without I/O, one for each SMSC on each node. All that must last is in rows,
 //! so the next holder of the bind goes on where the last one has stopped. Only `driver.rs` has sockets and tasks.
 //!
 //! Any gateway accepts an SMS by writing its row. The holder, which has claimed the bind by compare-and-set, does
@@ -17,10 +17,10 @@
 //! may still repeat a part. That write cannot undo a receipt, because each receipt has its own row.
 //!
 //! The core checks the rates of an SMS, and gives the gateway its `TextSender`: the owner, the payer and the
-//! route's centres. So the holder can move a row to another centre, refund it and write its CDR without the core.
+//! route's SMSCs. So the holder can move a row to another SMSC, refund it and write its CDR without the core.
 //! A holder that cannot bind does these things, and delivers receipts, before it gives up its claim.
 //!
-//! `intake.rs` accepts an SMS, `submits.rs` has the rules for the centre's responses, and `parts.rs` joins the
+//! `intake.rs` accepts an SMS, `submits.rs` has the rules for the SMSC's responses, and `parts.rs` joins the
 //! parts of a long SMS.
 
 mod component;
@@ -28,11 +28,9 @@ mod contract;
 mod desk;
 mod driver;
 mod erasure;
-mod folders;
 pub mod fuzz;
 mod gateway;
 mod intake;
-mod letter;
 mod link;
 mod matching;
 mod parts;
@@ -43,6 +41,8 @@ mod receipt;
 mod record;
 mod reports;
 mod session;
+mod shared;
+mod short_message;
 mod submits;
 #[cfg(test)]
 mod tests;
@@ -51,5 +51,5 @@ mod turns;
 mod writes;
 
 pub use component::assemble;
-pub use contract::{Fates, Input, Line, Origin, Output, Request, Standing, Status};
+pub use contract::{DeliveryCounts, Input, Line, NodeMembership, Origin, Output, Request, Status};
 pub use gateway::Gateway;

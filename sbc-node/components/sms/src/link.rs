@@ -1,6 +1,6 @@
 //! SMPP on one connection: its bind, its frames, and the requests that wait for their responses.
 //!
-//! SMPP cannot mark a repetition. So a `submit_sm` is sent again only if the connection is dead. Once the centre
+//! SMPP cannot mark a repetition. So a `submit_sm` is sent again only if the connection is dead. Once the SMSC
 //! has answered a later request, it has also read that one.
 
 use std::collections::VecDeque;
@@ -66,12 +66,12 @@ struct Pending<S> {
     sequence: u32,
     id: u32,
     sent: Instant,
-    /// The centre has answered a later request.
+    /// The SMSC has answered a later request.
     is_read: bool,
     submit: Option<S>,
 }
 
-/// A message of the centre that waits for [`Link::acknowledge`].
+/// A message of the SMSC that waits for [`Link::acknowledge`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket {
     id: u32,
@@ -121,7 +121,7 @@ impl<S> Link<S> {
         }
     }
 
-    /// SMPP 3.4 §4.2. A centre may count a bind that was only dropped, and refuse the next one.
+    /// SMPP 3.4 §4.2. An SMSC may count a bind that was only dropped, and refuse the next one.
     pub(crate) fn unbind(&mut self, now: Instant) {
         match self.phase {
             Phase::Bound { .. } => {
@@ -168,7 +168,7 @@ impl<S> Link<S> {
         (!self.unsent.is_empty()).then(|| self.unsent.split().freeze())
     }
 
-    /// Asks regularly whether the centre is still there. Returns the submits that it has read and will not answer.
+    /// Asks regularly whether the SMSC is still there. Returns the submits that it has read and will not answer.
     pub(crate) fn tick(&mut self, now: Instant) -> Result<Vec<S>, Fault> {
         match self.phase {
             Phase::Unbinding { until } if until <= now => self.phase = Phase::Over,
@@ -200,13 +200,13 @@ impl<S> Link<S> {
         [of_phase, self.dead_at().map(|(at, _)| at), self.given_up_at()].into_iter().flatten().min()
     }
 
-    /// The end of the wait for the oldest request, if the centre has read that.
+    /// The end of the wait for the oldest request, if the SMSC has read that.
     fn given_up_at(&self) -> Option<Instant> {
         let oldest = self.pending.front().filter(|oldest| oldest.is_read)?;
         Some(self.capped(oldest.sent + self.response_timeout))
     }
 
-    /// The time at which the connection counts as dead, and the silence before it. A centre may handle one
+    /// The time at which the connection counts as dead, and the silence before it. An SMSC may handle one
     /// request after another, so each response begins the wait again.
     fn dead_at(&self) -> Option<(Instant, Duration)> {
         let mut unread = self.pending.iter().filter(|pending| !pending.is_read).peekable();
@@ -274,11 +274,13 @@ impl<S> Link<S> {
         status: CommandStatus,
         body: &[u8],
     ) -> Result<Option<Event<S>>, Fault> {
-        let place = self.pending.iter().position(|pending| pending.sequence == sequence);
-        let Some(place) = place else { return Ok(None) };
+        let position = self.pending.iter().position(|pending| pending.sequence == sequence);
+        let Some(position) = position else { return Ok(None) };
         self.answered_at = now;
-        self.pending.iter_mut().take(place).for_each(|earlier| earlier.is_read = true);
-        let Some(Pending { id, submit, .. }) = self.pending.remove(place) else { return Ok(None) };
+        self.pending.iter_mut().take(position).for_each(|earlier| earlier.is_read = true);
+        let Some(Pending { id, submit, .. }) = self.pending.remove(position) else {
+            return Ok(None);
+        };
         if id == pdu::UNBIND {
             self.phase = Phase::Over;
         } else if self.phase == Phase::Binding {

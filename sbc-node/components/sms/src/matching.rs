@@ -1,13 +1,13 @@
 //! Finds the message that a receipt names, without I/O.
 //!
-//! Many centres give the id in hexadecimal when a message is submitted and in decimal in its receipt, or the
+//! Many SMSCs give the id in hexadecimal when a message is submitted and in decimal in its receipt, or the
 //! other way round. So `10` may name three messages. The addresses of the receipt decide between them, and
-//! then the way in which the centre has written its earlier receipts.
+//! then the way in which the SMSC has written its earlier receipts.
 
 use serde::{Deserialize, Serialize};
 
-use crate::letter::Submitted;
 use crate::receipt::{Receipt, bounded_id};
+use crate::short_message::Submitted;
 
 /// Numbers that have this many digits in common at their end are taken for the same.
 const COMMON_DIGITS_MIN: usize = 6;
@@ -63,7 +63,7 @@ pub(crate) fn is_hexadecimal(id: &str) -> bool {
     id.bytes().all(|byte| byte.is_ascii_hexdigit()) && id.bytes().any(|byte| !byte.is_ascii_digit())
 }
 
-/// Chooses among the messages that `id` of a receipt may name. `usual` is the base that the centre has
+/// Chooses among the messages that `id` of a receipt may name. `usual` is the base that the SMSC has
 /// proved last. `has_hexadecimal_ids` says whether any waiting message has an id with letters.
 pub(crate) fn choose(
     (receipt, id): (&Receipt, &str),
@@ -75,12 +75,12 @@ pub(crate) fn choose(
     if receipt.is_unmarked {
         candidates.retain(|it| is_same_number(source, &it.submitted.message.to));
     }
-    // Centres differ in the order of the addresses, and some name neither party.
+    // SMSCs differ in the order of the addresses, and some name neither party.
     let fit = |candidate: &Candidate| {
         let names = |party: &str| receipt.addresses.iter().any(|it| is_same_number(it, party));
         (names(&candidate.submitted.message.to), names(&candidate.submitted.message.from))
     };
-    // An id that no row has must not find another sender's text by a base that the centre does not use.
+    // An id that no row has must not find another sender's text by a base that the SMSC does not use.
     if receipt.addresses.iter().any(|it| it.len() >= COMMON_DIGITS_MIN) {
         candidates.retain(|it| it.base == Base::Same || Some(it.base) == usual || fit(it).0);
     }
@@ -109,7 +109,7 @@ pub(crate) fn choose(
     }
 }
 
-/// A centre may write a number in its national form.
+/// An SMSC may write a number in its national form.
 fn is_same_number(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|number| number.trim_start_matches(['+', '0']));
     let (short, long) = if one.len() < other.len() { (one, other) } else { (other, one) };

@@ -1,17 +1,17 @@
-//! Stores the texts of the centre, and joins the parts of long ones.
+//! Stores the texts of the SMSC, and joins the parts of long ones.
 //!
-//! A centre repeats a part whose response it has missed, and some senders give every text the same reference.
+//! An SMSC repeats a part whose response it has missed, and some senders give every text the same reference.
 //! So a part that equals one of a delivered text is *doubtful*. Any other part with its number replaces it, and
 //! it counts only if it fits the order of the new text and has been left alone for a while.
 
 use sbc_config::interconnect::Alphabet;
-use sbc_contract::TextFate;
+use sbc_contract::DeliveryStatus;
 use sbc_edge::cluster::keys::lookup;
 
-use crate::folders::{Folders, Joined, Parts, ROW_TTL, Verdict, WAITING_TTL};
-use crate::letter::Incoming;
 use crate::pdu::Piece;
-use crate::text::{self, Place};
+use crate::shared::{Joined, Parts, ROW_TTL, SharedState, Verdict, WAITING_TTL};
+use crate::short_message::Incoming;
+use crate::text::{self, PartPosition};
 use crate::writes::Batch;
 
 /// A long message is delivered with gaps after this time.
@@ -141,12 +141,13 @@ impl Joiner {
                 run.iter().flatten().flat_map(|(_, data)| data.iter().copied()).collect();
             text.push_str(&text::decode(*coding, self.alphabet, &data).unwrap_or_default());
         }
-        let prints = all.iter().zip(1..).filter_map(|(data, n)| Some(fingerprint(n, (*data)?)));
-        let prints: Vec<u64> = prints.collect();
-        self.done.extend((!prints.is_empty()).then_some(text));
+        let fingerprints =
+            all.iter().zip(1..).filter_map(|(data, n)| Some(fingerprint(n, (*data)?)));
+        let fingerprints: Vec<u64> = fingerprints.collect();
+        self.done.extend((!fingerprints.is_empty()).then_some(text));
         let known = &mut self.joined.0;
-        known.retain(|print| !prints.contains(print));
-        known.extend(prints);
+        known.retain(|fingerprint| !fingerprints.contains(fingerprint));
+        known.extend(fingerprints);
         known.drain(..known.len().saturating_sub(FINGERPRINTS_MAX));
         self.parts.by_number.clear();
         self.parts.arrivals.clear();
@@ -154,22 +155,22 @@ impl Joiner {
     }
 }
 
-impl Folders {
+impl SharedState {
     pub(crate) fn take_text(&mut self, batch: &mut Batch, piece: Piece) -> Verdict {
-        let Piece { from, to, coding, place, data } = piece;
+        let Piece { from, to, coding, position, data } = piece;
         let body = text::decode(coding, self.config.alphabet, &data);
         let Some(body) = body.filter(|text| text.len() <= TEXT_BYTES_MAX) else {
             let key = self.next_key(&to);
             let said = format!("{} octets with data_coding {coding}", data.len());
-            self.fates.dropped += 1;
-            self.record_came(&key, [&from, &to], TextFate::Dropped, Some(said));
+            self.counts.dropped += 1;
+            self.record_came(&key, [&from, &to], DeliveryStatus::Dropped, Some(said));
             return Verdict::Never;
         };
         if !self.incoming.has_room(&to, 0) {
             return Verdict::Later;
         }
-        let place = place.filter(|it| it.total <= PARTS_MAX && data.len() <= PART_BYTES_MAX);
-        let Some(Place { reference, total, number }) = place else {
+        let position = position.filter(|it| it.total <= PARTS_MAX && data.len() <= PART_BYTES_MAX);
+        let Some(PartPosition { reference, total, number }) = position else {
             self.add_incoming(batch, &Incoming::plain(from, to, body));
             return Verdict::Stored;
         };

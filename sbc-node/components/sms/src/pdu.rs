@@ -1,12 +1,12 @@
 //! The PDUs of SMPP 3.4 that the gateway uses.
 //!
-//! `rusmpp` names the statuses, and the tests read and write with it. Its codec is too strict for real centres:
+//! `rusmpp` names the statuses, and the tests read and write with it. Its codec is too strict for real SMSCs:
 //! it has no room for a long password, and refuses a whole message for one untidy field.
 
-use sbc_config::interconnect::{CentreConfig, NumberType};
+use sbc_config::interconnect::{NumberType, SmscConfig};
 
 use crate::receipt::Receipt;
-use crate::text::{self, Place};
+use crate::text::{self, PartPosition};
 
 pub(crate) const IS_RESPONSE: u32 = 1 << 31;
 pub(crate) const GENERIC_NACK: u32 = IS_RESPONSE;
@@ -53,17 +53,17 @@ pub(crate) enum Delivery {
     Nothing,
 }
 
-/// A text of the centre, or a part of one.
+/// A text of the SMSC, or a part of one.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Piece {
     pub(crate) from: String,
     pub(crate) to: String,
     pub(crate) coding: u8,
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<PartPosition>,
     pub(crate) data: Vec<u8>,
 }
 
-/// One part of a message for the centre.
+/// One part of a message for the SMSC.
 pub(crate) struct Submit<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: &'a str,
@@ -81,8 +81,8 @@ pub(crate) fn frame(id: u32, status: u32, sequence: u32, body: &[u8]) -> Vec<u8>
 }
 
 /// The body of each kind of bind (SMPP 3.4 §4.1).
-pub(crate) fn bind(config: &CentreConfig) -> Vec<u8> {
-    let CentreConfig { system_id, password, system_type, .. } = config;
+pub(crate) fn bind(config: &SmscConfig) -> Vec<u8> {
+    let SmscConfig { system_id, password, system_type, .. } = config;
     let account = format!("{system_id}\0{}\0{system_type}\0", password.expose());
     [account.as_bytes(), &[VERSION, 0, 0, 0]].concat()
 }
@@ -105,7 +105,7 @@ pub(crate) fn address(user: &str, wanted: NumberType) -> Option<Vec<u8>> {
 
 impl Submit<'_> {
     /// The body of its `submit_sm` (SMPP 3.4 §4.4.1).
-    pub(crate) fn encode(&self, config: &CentreConfig) -> Option<Vec<u8>> {
+    pub(crate) fn encode(&self, config: &SmscConfig) -> Option<Vec<u8>> {
         let data: Vec<u8> = self.header.iter().flatten().chain(self.data).copied().collect();
         // SMPP 3.4 §7.1.1.2: a relative time.
         let validity = self.validity_s.map_or(String::new(), |s| {
@@ -123,7 +123,7 @@ impl Submit<'_> {
     }
 }
 
-/// The bytes up to the first zero, which may be missing. Centres also write UTF-8 and Latin-1.
+/// The bytes up to the first zero, which may be missing. SMSCs also write UTF-8 and Latin-1.
 pub(crate) fn c_string(bytes: &[u8]) -> String {
     let text = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = text.get(..TEXT_BYTES_MAX).unwrap_or(text);
@@ -177,8 +177,8 @@ impl<'a> Reader<'a> {
         self.optional(tag)?.iter().try_fold(0, add)?.try_into().ok()
     }
 
-    fn segment(&self) -> Option<Place> {
-        Some(Place {
+    fn segment(&self) -> Option<PartPosition> {
+        Some(PartPosition {
             reference: self.number(SAR_MSG_REF_NUM)?,
             total: self.number(SAR_TOTAL_SEGMENTS)?,
             number: self.number(SAR_SEGMENT_SEQNUM)?,
@@ -207,7 +207,7 @@ pub(crate) fn delivery(id: u32, body: &[u8]) -> Option<Delivery> {
     let state = fields.number::<u8>(MESSAGE_STATE).filter(|state| (1..=9).contains(state));
     let words = String::from_utf8_lossy(data);
     let is_marked = class & IS_REPORT != 0 || (named.is_some() && state.is_some());
-    // Some centres do not mark their receipts. As a text, one would show its quote to the sender's number.
+    // Some SMSCs do not mark their receipts. As a text, one would show its quote to the sender's number.
     if is_marked || Receipt::has_form(&words) {
         return Some(match Receipt::read(&words, (named.as_deref(), state)) {
             Some(read) if class & IS_INTERMEDIATE == 0 => Delivery::Receipt(Receipt {
@@ -221,7 +221,7 @@ pub(crate) fn delivery(id: u32, body: &[u8]) -> Option<Delivery> {
     if protocol == TYPE_0 || DOWNLOADS.contains(&protocol) {
         return Some(Delivery::Nothing);
     }
-    let (text::Header { place, has_ports }, data) = if class & HAS_HEADER == 0 {
+    let (text::Header { position, has_ports }, data) = if class & HAS_HEADER == 0 {
         (text::Header::default(), data)
     } else {
         text::without_header(data)?
@@ -229,10 +229,12 @@ pub(crate) fn delivery(id: u32, body: &[u8]) -> Option<Delivery> {
     if has_ports {
         return Some(Delivery::Nothing);
     }
-    // TS 23.040 §9.2.3.24.1: an impossible place is ignored.
-    let is_possible = |place: &Place| place.total > 1 && (1..=place.total).contains(&place.number);
-    let place = fields.segment().filter(is_possible).or(place.filter(is_possible));
-    Some(Delivery::Text(Piece { from, to, coding, place, data: data.to_vec() }))
+    // TS 23.040 §9.2.3.24.1: an impossible position is ignored.
+    let is_possible = |position: &PartPosition| {
+        position.total > 1 && (1..=position.total).contains(&position.number)
+    };
+    let position = fields.segment().filter(is_possible).or(position.filter(is_possible));
+    Some(Delivery::Text(Piece { from, to, coding, position, data: data.to_vec() }))
 }
 
 #[cfg(test)]
@@ -248,7 +250,7 @@ mod tests {
 
     fn hello() -> Delivery {
         let (from, to) = ("Bär".to_owned(), "+4930".to_owned());
-        Delivery::Text(Piece { from, to, coding: 0, place: None, data: b"hello".to_vec() })
+        Delivery::Text(Piece { from, to, coding: 0, position: None, data: b"hello".to_vec() })
     }
 
     #[test]

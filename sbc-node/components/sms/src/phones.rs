@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rand::Rng as _;
-use sbc_contract::TextFate;
+use sbc_contract::DeliveryStatus;
 use sbc_contract::sip::Message;
 
 use crate::contract::{Output, Request};
-use crate::folders::{Folders, ForUsers, Step};
+use crate::shared::{ForUsers, SharedState, Step};
 use crate::turns::Turns;
 
 /// An older message is not tried again.
 const WAIT_MAX_MS: u64 = 3 * 24 * 3_600_000;
-/// The messages of a folder that are under way to users. One for a silent phone takes half a minute.
+/// The messages of a queue that are under way to users. One for a silent phone takes half a minute.
 const MESSAGES_MAX: usize = 256;
 /// Longer than timer F, after which the core answers for a silent phone.
 const STATUS_WITHIN: Duration = Duration::from_secs(40);
@@ -32,7 +32,7 @@ pub(crate) struct Phones {
 }
 
 struct Pending {
-    folder: ForUsers,
+    queue: ForUsers,
     key: String,
     until: Instant,
 }
@@ -45,16 +45,16 @@ impl Phones {
     /// Takes the end of a [`Step::Finish`].
     pub(crate) fn finished(
         &mut self,
-        folders: &mut Folders,
-        folder: ForUsers,
+        shared: &mut SharedState,
+        queue: ForUsers,
         key: &str,
         is_written: bool,
     ) {
         if is_written {
-            return turns(folders, folder).release(key);
+            return turns(shared, queue).release(key);
         }
-        let until = folders.now.at + UNWRITTEN_FOR;
-        turns(folders, folder).pause(key, until);
+        let until = shared.now.at + UNWRITTEN_FOR;
+        turns(shared, queue).pause(key, until);
         if self.undeleted.len() >= UNDELETED_MAX {
             self.undeleted.pop_first();
         }
@@ -62,82 +62,82 @@ impl Phones {
     }
 
     /// Gives up on requests without a response. The holder also sends the messages whose turn it is.
-    pub(crate) fn work(&mut self, folders: &mut Folders, is_sender: bool) {
-        let now = folders.now.at;
+    pub(crate) fn work(&mut self, shared: &mut SharedState, is_sender: bool) {
+        let now = shared.now.at;
         for (_, pending) in self.requests.extract_if(.., |_, pending| pending.until <= now) {
-            turns(folders, pending.folder).pause(&pending.key, now + USER_AGAIN_AFTER);
+            turns(shared, pending.queue).pause(&pending.key, now + USER_AGAIN_AFTER);
         }
         if !is_sender {
             return;
         }
-        for folder in [ForUsers::Texts, ForUsers::Reports] {
-            while let Some(key) = turns(folders, folder).next(now, MESSAGES_MAX) {
-                self.send(folders, folder, key);
+        for queue in [ForUsers::Texts, ForUsers::Reports] {
+            while let Some(key) = turns(shared, queue).next(now, MESSAGES_MAX) {
+                self.send(shared, queue, key);
             }
         }
         debug_assert!(self.requests.len() <= 2 * MESSAGES_MAX, "the window is exceeded");
     }
 
-    pub(crate) fn deadline(&self, folders: &Folders, is_sender: bool) -> Option<Instant> {
-        let pauses = [&folders.incoming.turns, &folders.reports.turns].map(Turns::deadline);
+    pub(crate) fn deadline(&self, shared: &SharedState, is_sender: bool) -> Option<Instant> {
+        let pauses = [&shared.incoming.turns, &shared.reports.turns].map(Turns::deadline);
         let pauses = pauses.into_iter().flatten().filter(|_| is_sender);
         self.requests.values().map(|pending| pending.until).chain(pauses).min()
     }
 
-    fn send(&mut self, folders: &mut Folders, folder: ForUsers, key: String) {
+    fn send(&mut self, shared: &mut SharedState, queue: ForUsers, key: String) {
         if self.undeleted.remove(&key) {
-            return finish(folders, folder, key);
+            return finish(shared, queue, key);
         }
-        let message = match folder {
-            ForUsers::Texts => folders.incoming.rows.get(&key),
-            ForUsers::Reports => folders.reports.rows.get(&key).map(|report| report.0),
+        let message = match queue {
+            ForUsers::Texts => shared.incoming.rows.get(&key),
+            ForUsers::Reports => shared.reports.rows.get(&key).map(|report| report.0),
         };
-        let Some(message) = message else { return finish(folders, folder, key) };
-        let tag = format!("{:x}", folders.rng.next_u64());
+        let Some(message) = message else { return finish(shared, queue, key) };
+        let tag = format!("{:x}", shared.rng.next_u64());
         self.requests
-            .insert(tag.clone(), Pending { folder, key, until: folders.now.at + STATUS_WITHIN });
-        folders.out.push_back(Output::Request(Request { peer: folders.config.peer, tag, message }));
+            .insert(tag.clone(), Pending { queue, key, until: shared.now.at + STATUS_WITHIN });
+        shared.out.push_back(Output::Request(Request { peer: shared.config.peer, tag, message }));
     }
 
-    pub(crate) fn take_response(&mut self, folders: &mut Folders, response: &Message) {
+    pub(crate) fn take_response(&mut self, shared: &mut SharedState, response: &Message) {
         let Some(status) = response.status().filter(|status| *status >= 200) else { return };
         let pending = self.requests.remove(response.from_tag());
-        let Some(Pending { folder, key, .. }) = pending else { return };
-        let is_overdue = folders.age_ms(&key).is_some_and(|age_ms| age_ms > WAIT_MAX_MS);
-        let fate = match status {
-            200..=299 => TextFate::Received,
-            408 | 480 | 486 | 500 | 502..=504 if is_overdue => TextFate::Expired,
+        let Some(Pending { queue, key, .. }) = pending else { return };
+        let is_overdue = shared.age_ms(&key).is_some_and(|age_ms| age_ms > WAIT_MAX_MS);
+        let delivery_status = match status {
+            200..=299 => DeliveryStatus::Received,
+            408 | 480 | 486 | 500 | 502..=504 if is_overdue => DeliveryStatus::Expired,
             408 | 480 | 486 | 500 | 502..=504 => {
-                let until = folders.now.at + USER_AGAIN_AFTER;
-                return turns(folders, folder).pause(&key, until);
+                let until = shared.now.at + USER_AGAIN_AFTER;
+                return turns(shared, queue).pause(&key, until);
             }
-            _ => TextFate::Dropped,
+            _ => DeliveryStatus::Dropped,
         };
-        match fate {
-            TextFate::Received => folders.fates.received += 1,
-            _ => folders.fates.dropped += 1,
+        match delivery_status {
+            DeliveryStatus::Received => shared.counts.received += 1,
+            _ => shared.counts.dropped += 1,
         }
-        if matches!(folder, ForUsers::Texts)
-            && let Some(text) = folders.incoming.rows.get(&key)
+        if matches!(queue, ForUsers::Texts)
+            && let Some(text) = shared.incoming.rows.get(&key)
         {
             let said = (status >= 300).then(|| status.to_string());
-            folders.record_came(&key, [&text.from, &text.to], fate, said);
+            shared.record_came(&key, [&text.from, &text.to], delivery_status, said);
         }
-        finish(folders, folder, key);
+        finish(shared, queue, key);
     }
 }
 
-fn finish(folders: &mut Folders, folder: ForUsers, key: String) {
-    let write = match folder {
-        ForUsers::Texts => folders.incoming.rows.delete(&key),
-        ForUsers::Reports => folders.reports.rows.delete(&key),
+fn finish(shared: &mut SharedState, queue: ForUsers, key: String) {
+    let write = match queue {
+        ForUsers::Texts => shared.incoming.rows.delete(&key),
+        ForUsers::Reports => shared.reports.rows.delete(&key),
     };
-    folders.begin(Step::Finish(folder, key), write);
+    shared.begin(Step::Finish(queue, key), write);
 }
 
-fn turns(folders: &mut Folders, folder: ForUsers) -> &mut Turns {
-    match folder {
-        ForUsers::Texts => &mut folders.incoming.turns,
-        ForUsers::Reports => &mut folders.reports.turns,
+fn turns(shared: &mut SharedState, queue: ForUsers) -> &mut Turns {
+    match queue {
+        ForUsers::Texts => &mut shared.incoming.turns,
+        ForUsers::Reports => &mut shared.reports.turns,
     }
 }

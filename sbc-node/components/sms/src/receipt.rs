@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Receipt {
-    /// The ids in `receipted_message_id` and in the text. A centre may write each in its own base.
+    /// The ids in `receipted_message_id` and in the text. An SMSC may write each in its own base.
     pub(crate) ids: [Option<String>; 2],
     pub(crate) is_delivered: bool,
     /// Its source and its destination: usually the recipient and the sender of the message.
     pub(crate) addresses: [String; 2],
     /// It has come like a text, so any mobile phone may have written it.
     pub(crate) is_unmarked: bool,
-    /// The state and the error in the centre's words, for the record.
+    /// The state and the error in the SMSC's words, for the record.
     pub(crate) said: String,
 }
 
@@ -25,13 +25,13 @@ pub(crate) struct Receipt {
 pub(crate) enum PartOutcome {
     Delivered,
     Failed,
-    /// The centre has not responded, so no receipt can name it.
+    /// The SMSC has not responded, so no receipt can name it.
     Unknown,
 }
 
 impl Receipt {
     /// Reads the optional parameters, or else the text. `None` if the message is still under way, or if the
-    /// centre does not know its fate.
+    /// SMSC does not know its delivery status.
     pub(crate) fn read(text: &str, (id, state): (Option<&str>, Option<u8>)) -> Option<Receipt> {
         let fields = Fields::of(text);
         let is_delivered = match state {
@@ -64,7 +64,7 @@ struct Fields(String);
 
 impl Fields {
     fn of(text: &str) -> Fields {
-        // Some centres write a receipt in the UCS-2 of its message.
+        // Some SMSCs write a receipt in the UCS-2 of its message.
         let text = text.replace('\0', "").replace(char::is_whitespace, " ").to_ascii_lowercase();
         Fields(text.split(" text:").next().unwrap_or("").trim().to_owned())
     }
@@ -88,7 +88,7 @@ fn outcome_of_state(state: u8) -> Option<bool> {
     }
 }
 
-/// The same for `stat`. Centres shorten the words in different ways, and add their own.
+/// The same for `stat`. SMSCs shorten the words in different ways, and add their own.
 fn outcome_of_word(word: &str) -> Option<bool> {
     const FAILURES: [&str; 9] =
         ["undeliv", "expire", "delete", "reject", "fail", "skip", "cancel", "noroute", "blist"];
@@ -101,7 +101,7 @@ fn outcome_of_word(word: &str) -> Option<bool> {
     FAILURES.iter().any(|failure| word.starts_with(failure)).then_some(false)
 }
 
-/// The parts of a text that have one id. Some centres give all parts the same.
+/// The parts of a text that have one id. Some SMSCs give all parts the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Share {

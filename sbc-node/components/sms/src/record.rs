@@ -2,29 +2,32 @@
 
 use sbc_contract::call_id::CallId;
 use sbc_contract::sip::{escape_user, reason_phrase};
-use sbc_contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate};
+use sbc_contract::{Billing, Cdr, CdrLeg, CdrText, DeliveryStatus, EndCause, EndedBy};
 use sbc_edge::cluster::keys::lookup;
 
 use crate::contract::Output;
-use crate::folders::Folders;
-use crate::letter::{Outgoing, Owner};
+use crate::shared::SharedState;
+use crate::short_message::{Outgoing, Owner};
 
 pub(crate) fn id_of(key: &str) -> CallId {
     CallId(lookup(key))
 }
 
-impl Folders {
+impl SharedState {
     /// Records that a text has left this gateway, with the parts that it has sent.
     pub(crate) fn record_sent(
         &mut self,
         key: &str,
         message: &Outgoing,
-        fate: TextFate,
+        delivery_status: DeliveryStatus,
         said: Option<String>,
     ) {
         let parts = u32::try_from(message.parts_sent).unwrap_or(u32::MAX);
-        let cdr =
-            self.cdr_of_outgoing(key, message, CdrText { fate, parts, said, receipt_of: None });
+        let cdr = self.cdr_of_outgoing(
+            key,
+            message,
+            CdrText { delivery_status, parts, said, receipt_of: None },
+        );
         self.out.push_back(Output::Record(Box::new(cdr)));
     }
 
@@ -32,24 +35,25 @@ impl Folders {
         &mut self,
         key: &str,
         message: &Outgoing,
-        fate: TextFate,
+        delivery_status: DeliveryStatus,
         said: Option<String>,
     ) {
-        let text = CdrText { fate, parts: 0, said, receipt_of: Some(id_of(key)) };
+        let text = CdrText { delivery_status, parts: 0, said, receipt_of: Some(id_of(key)) };
         let call = id_of(&format!("{key} receipt"));
         let cdr = Cdr { call, ..self.cdr_of_outgoing(key, message, text) };
         self.out.push_back(Output::Record(Box::new(cdr)));
     }
 
-    /// Records the end of a text from the centre.
+    /// Records the end of a text from the SMSC.
     pub(crate) fn record_came(
         &mut self,
         key: &str,
         parties: [&str; 2],
-        fate: TextFate,
+        delivery_status: DeliveryStatus,
         said: Option<String>,
     ) {
-        let mut cdr = self.cdr(key, parties, CdrText { fate, parts: 0, said, receipt_of: None });
+        let mut cdr =
+            self.cdr(key, parties, CdrText { delivery_status, parts: 0, said, receipt_of: None });
         cdr.a.trunk = self.config.trunk.clone();
         self.out.push_back(Output::Record(Box::new(cdr)));
     }
@@ -66,14 +70,14 @@ impl Folders {
 
     fn cdr(&self, key: &str, [from, to]: [&str; 2], text: CdrText) -> Cdr {
         let uri = |user: &str| format!("sip:{}@sms.invalid", escape_user(user));
-        let (status, ended_by) = match text.fate {
-            TextFate::Submitted => (202, EndedBy::Caller),
-            TextFate::Delivered | TextFate::Received => (200, EndedBy::Caller),
-            TextFate::NoCredit => (402, EndedBy::Sbc(EndCause::NoCredit)),
-            TextFate::Expired => (408, EndedBy::Sbc(EndCause::SetupTimeout)),
-            TextFate::Refused | TextFate::Dropped => (403, EndedBy::Callee),
-            TextFate::Undelivered => (480, EndedBy::Callee),
-            TextFate::Unconfirmed => (504, EndedBy::Callee),
+        let (status, ended_by) = match text.delivery_status {
+            DeliveryStatus::Submitted => (202, EndedBy::Caller),
+            DeliveryStatus::Delivered | DeliveryStatus::Received => (200, EndedBy::Caller),
+            DeliveryStatus::NoCredit => (402, EndedBy::Sbc(EndCause::NoCredit)),
+            DeliveryStatus::Expired => (408, EndedBy::Sbc(EndCause::SetupTimeout)),
+            DeliveryStatus::Refused | DeliveryStatus::Dropped => (403, EndedBy::Callee),
+            DeliveryStatus::Undelivered => (480, EndedBy::Callee),
+            DeliveryStatus::Unconfirmed => (504, EndedBy::Callee),
         };
         Cdr {
             started_ms: self.now.unix_ms.saturating_sub(self.age_ms(key).unwrap_or(0)),

@@ -1,21 +1,21 @@
-//! Turns the receipts of a centre into one report for the sender of each text.
+//! Turns the receipts of an SMSC into one report for the sender of each text.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use rand::Rng as _;
 use sbc_config::interconnect::Receipts;
-use sbc_contract::TextFate;
+use sbc_contract::DeliveryStatus;
 use sbc_edge::cluster::keys::lookup;
 use sbc_table::{Row, Table};
 
-use crate::folders::{Closed, Folders, ROW_TTL, Report, Verdict, WAITING_TTL, add};
-use crate::letter::{Outgoing, Submitted};
 use crate::matching::{self, Candidate, Choice};
 use crate::receipt::{PartOutcome, Receipt, Share, Tally};
+use crate::shared::{Closed, ROW_TTL, Report, SharedState, Verdict, WAITING_TTL, add};
+use crate::short_message::{Outgoing, Submitted};
 use crate::writes::Batch;
 
-/// A centre may repeat a receipt for this long. The repetition must not be taken for that of another message.
+/// An SMSC may repeat a receipt for this long. The repetition must not be taken for that of another message.
 const CLOSED_TTL: Option<Duration> = Some(Duration::from_secs(3_600));
 /// The readings of a longer id are too far apart to name two waiting messages.
 const SHORT_ID_MAX: usize = 7;
@@ -30,8 +30,8 @@ fn with_id<R: Row>(table: &Table<R>, plain: &str) -> Vec<(String, R)> {
     keys.filter_map(|key| Some((key.to_owned(), table.get(key)?))).collect()
 }
 
-impl Folders {
-    /// Notes the id under which the centre has taken some parts of a message.
+impl SharedState {
+    /// Notes the id under which the SMSC has taken some parts of a message.
     pub(crate) fn await_receipt(
         &self,
         batch: &mut Batch,
@@ -86,7 +86,7 @@ impl Folders {
 
     /// `None` if the receipt fits several messages.
     fn apply(&mut self, batch: &mut Batch, receipt: &Receipt) -> Option<Verdict> {
-        let mut bases = self.bases.get(&self.centre).unwrap_or_default();
+        let mut bases = self.bases.get(&self.smsc).unwrap_or_default();
         let mut is_ambiguous = false;
         for (id, usual) in receipt.ids.iter().zip(&mut bases.0) {
             let Some(id) = id else { continue };
@@ -97,7 +97,7 @@ impl Folders {
                 Choice::Ambiguous => is_ambiguous = true,
                 Choice::Found { candidate, is_proof } => {
                     if is_proof && usual.replace(candidate.base) != Some(candidate.base) {
-                        batch.attempt(self.bases.put(&self.centre, &bases, ROW_TTL));
+                        batch.attempt(self.bases.put(&self.smsc, &bases, ROW_TTL));
                     }
                     return Some(self.close(batch, *candidate, receipt));
                 }
@@ -106,7 +106,7 @@ impl Folders {
         (!is_ambiguous).then_some(Verdict::Stored)
     }
 
-    /// The messages that wait under a plain id with their keys, the newest first. A centre may use an id again.
+    /// The messages that wait under a plain id with their keys, the newest first. An SMSC may use an id again.
     fn rows_with_id(&self, plain: &str) -> Vec<(String, Submitted)> {
         let mut rows = with_id(&self.submitted, plain);
         rows.sort_by_cached_key(|(_, row)| Reverse(row.share.as_ref().map(|it| it.text.clone())));
@@ -132,9 +132,9 @@ impl Folders {
             numbers: [1].into(),
             total: 1,
         });
-        let (outcome, fate) = match receipt.is_delivered {
-            true => (PartOutcome::Delivered, TextFate::Delivered),
-            false => (PartOutcome::Failed, TextFate::Undelivered),
+        let (outcome, delivery_status) = match receipt.is_delivered {
+            true => (PartOutcome::Delivered, DeliveryStatus::Delivered),
+            false => (PartOutcome::Failed, DeliveryStatus::Undelivered),
         };
         if !self.reports.has_room(&message.receipt_share(), 0) && self.is_wanted(&message, outcome)
         {
@@ -145,7 +145,7 @@ impl Folders {
             if receipt.is_delivered { 0 } else { share.numbers.difference(&known).count() };
         if self.settle(batch, &message, &share, outcome) {
             let said = (!receipt.is_delivered).then(|| receipt.said.clone());
-            self.record_receipt(&share.text, &message, fate, said);
+            self.record_receipt(&share.text, &message, delivery_status, said);
         }
         let Outgoing { from, to, debit, .. } = message;
         // Until the text is complete, the row of its tally tells that these parts are settled.
@@ -159,7 +159,7 @@ impl Folders {
             let closed = Closed(Submitted { message, id, share: None });
             batch.attempt(self.closed.put(&key, &closed, CLOSED_TTL));
         }
-        // A centre that gives all parts one id may have taken a further part meanwhile.
+        // An SMSC that gives all parts one id may have taken a further part meanwhile.
         batch.attempt(self.submitted.swap(&key, None));
         batch.refund(debit.as_ref(), unpaid);
         Verdict::Stored
@@ -215,11 +215,11 @@ impl Folders {
         is_configured || message.imdn.is_some()
     }
 
-    /// Gives the sender of a message its receipt, if it gets one and the folder has room.
+    /// Gives the sender of a message its receipt, if it gets one and the table has room.
     fn report(&mut self, batch: &mut Batch, message: &Outgoing, outcome: PartOutcome) {
         match outcome {
-            PartOutcome::Delivered => self.fates.delivered += 1,
-            PartOutcome::Failed | PartOutcome::Unknown => self.fates.failed += 1,
+            PartOutcome::Delivered => self.counts.delivered += 1,
+            PartOutcome::Failed | PartOutcome::Unknown => self.counts.failed += 1,
         }
         let receipt = message.receipt(outcome, self.now.unix_ms, self.rng.next_u64());
         let Some(receipt) = receipt.filter(|_| self.is_wanted(message, outcome)) else { return };

@@ -1,7 +1,7 @@
-//! The holder's work on its connections: it binds, submits messages, and passes those of the centre to the desk.
+//! The holder's work on its connections: it binds, submits messages, and passes those of the SMSC to the desk.
 //!
 //! Submits run side by side, because each is for another text. A session without connections does what needs no
-//! centre: it moves texts to other centres, and reports those that have waited too long.
+//! SMSC: it moves texts to other SMSCs, and reports those that have waited too long.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,9 +11,9 @@ use sbc_config::interconnect::BindMode;
 
 use crate::contract::{Line, Output};
 use crate::desk::{Desk, Done};
-use crate::folders::Folders;
 use crate::link::{Event, Fault, Link, Phase};
 use crate::pdu;
+use crate::shared::SharedState;
 use crate::submits::{Part, Setback, Turn};
 
 /// The wait for open responses before an `unbind`.
@@ -34,30 +34,30 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn without_connections(folders: &mut Folders) -> Session {
-        let now = folders.now.at;
-        folders.outgoing.turns.release_all();
+    pub(crate) fn without_connections(shared: &mut SharedState) -> Session {
+        let now = shared.now.at;
+        shared.outgoing.turns.release_all();
         Session { links: BTreeMap::new(), desk: Desk::new(now), submit_at: now, is_leaving: false }
     }
 
-    pub(crate) fn connect(folders: &mut Folders) -> Session {
-        let mut session = Session::without_connections(folders);
-        let receiver = (folders.config.bind == BindMode::Separate).then_some(Line::Receiver);
+    pub(crate) fn connect(shared: &mut SharedState) -> Session {
+        let mut session = Session::without_connections(shared);
+        let receiver = (shared.config.bind == BindMode::Separate).then_some(Line::Receiver);
         for line in [Line::Main].into_iter().chain(receiver) {
-            session.links.insert(line, Link::new(folders.now.at, folders.config.response_timeout));
-            folders.out.push_back(Output::Connect(line));
+            session.links.insert(line, Link::new(shared.now.at, shared.config.response_timeout));
+            shared.out.push_back(Output::Connect(line));
         }
         session
     }
 
-    pub(crate) fn connected(&mut self, folders: &Folders, line: Line) {
-        let id = match (line, folders.config.bind) {
+    pub(crate) fn connected(&mut self, shared: &SharedState, line: Line) {
+        let id = match (line, shared.config.bind) {
             (Line::Main, BindMode::Transceiver) => pdu::BIND_TRANSCEIVER,
             (Line::Main, BindMode::Separate | BindMode::Transmitter) => pdu::BIND_TRANSMITTER,
             (Line::Receiver, _) => pdu::BIND_RECEIVER,
         };
         if let Some(link) = self.links.get_mut(&line).filter(|it| it.phase() == Phase::Connecting) {
-            link.bind(folders.now.at, id, &pdu::bind(&folders.config));
+            link.bind(shared.now.at, id, &pdu::bind(&shared.config));
         }
     }
 
@@ -78,58 +78,58 @@ impl Session {
     }
 
     /// Whether it has no work, and no connection that is of use.
-    pub(crate) fn is_over(&self, folders: &Folders) -> bool {
-        self.is_idle(folders) && self.links.values().all(|link| link.phase() == Phase::Over)
+    pub(crate) fn is_over(&self, shared: &SharedState) -> bool {
+        self.is_idle(shared) && self.links.values().all(|link| link.phase() == Phase::Over)
     }
 
     /// Ends it, whatever is open.
-    pub(crate) fn close(mut self, folders: &mut Folders) {
+    pub(crate) fn close(mut self, shared: &mut SharedState) {
         for link in self.links.values_mut() {
-            link.submits().for_each(|part| folders.take_loss(part));
-            link.unbind(folders.now.at);
+            link.submits().for_each(|part| shared.take_loss(part));
+            link.unbind(shared.now.at);
         }
-        self.flush(folders);
-        folders.out.extend((!self.links.is_empty()).then_some(Output::Close));
+        self.flush(shared);
+        shared.out.extend((!self.links.is_empty()).then_some(Output::Close));
     }
 
-    pub(crate) fn flush(&mut self, folders: &mut Folders) {
+    pub(crate) fn flush(&mut self, shared: &mut SharedState) {
         for (line, link) in &mut self.links {
-            folders.out.extend(link.poll_bytes().map(|bytes| Output::Send(*line, bytes)));
+            shared.out.extend(link.poll_bytes().map(|bytes| Output::Send(*line, bytes)));
         }
     }
 
-    pub(crate) fn deadline(&self, folders: &Folders) -> Option<Instant> {
-        let of_rate = Some(self.submit_at).filter(|at| *at > folders.now.at);
-        let of_sweep = self.desk.sweep_deadline(folders).filter(|_| self.takes_work());
-        let own = [folders.outgoing.turns.deadline(), self.desk.deadline(), of_rate, of_sweep];
+    pub(crate) fn deadline(&self, shared: &SharedState) -> Option<Instant> {
+        let of_rate = Some(self.submit_at).filter(|at| *at > shared.now.at);
+        let of_sweep = self.desk.sweep_deadline(shared).filter(|_| self.takes_work());
+        let own = [shared.outgoing.turns.deadline(), self.desk.deadline(), of_rate, of_sweep];
         self.links.values().map(Link::deadline).chain(own).flatten().min()
     }
 
     pub(crate) fn receive(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         line: Line,
         data: &[u8],
     ) -> Result<(), Fault> {
-        let now = folders.now.at;
+        let now = shared.now.at;
         let Some(link) = self.links.get_mut(&line) else { return Ok(()) };
         link.receive(data);
         while let Some(event) = link.poll_event(now)? {
             match event {
                 Event::Response(part, CommandStatus::EsmeRok, id) => {
-                    folders.take_success(*part, &id)
+                    shared.take_success(*part, &id)
                 }
                 Event::Response(_, CommandStatus::EsmeRinvbndsts, _) => {
                     return Err(Fault::Forgotten);
                 }
                 Event::Response(part, status, _) => {
                     self.desk.note_settled(&part.key);
-                    if let Some(setback) = folders.take_refusal(part, status) {
+                    if let Some(setback) = shared.take_refusal(part, status) {
                         self.desk.add_setback(setback);
                     }
                 }
-                // The centre repeats it on the next bind.
-                Event::Delivery(..) if self.is_leaving && !folders.outgoing.turns.is_busy() => {}
+                // The SMSC repeats it on the next bind.
+                Event::Delivery(..) if self.is_leaving && !shared.outgoing.turns.is_busy() => {}
                 Event::Delivery(ticket, delivery) => {
                     if !self.desk.add_arrival(now, (line, ticket), delivery) {
                         link.acknowledge(ticket, CommandStatus::EsmeRxTAppn);
@@ -141,8 +141,8 @@ impl Session {
     }
 
     /// Begins all that is due. Call it only while this node is the holder and has its lease.
-    pub(crate) fn work(&mut self, folders: &mut Folders) -> Result<(), Fault> {
-        let now = folders.now.at;
+    pub(crate) fn work(&mut self, shared: &mut SharedState) -> Result<(), Fault> {
+        let now = shared.now.at;
         for link in self.links.values_mut() {
             for part in link.tick(now)? {
                 self.desk.note_settled(&part.key);
@@ -150,15 +150,15 @@ impl Session {
             }
         }
         while let Some(key) =
-            folders.outgoing.turns.next(now, self.window(folders.config.window, now))
+            shared.outgoing.turns.next(now, self.window(shared.config.window, now))
         {
-            self.take_turn(folders, key);
+            self.take_turn(shared, key);
         }
         if self.takes_work() {
-            self.desk.sweep(folders);
+            self.desk.sweep(shared);
         }
-        self.desk.work(folders);
-        if self.is_leaving && self.is_idle(folders) {
+        self.desk.work(shared);
+        if self.is_leaving && self.is_idle(shared) {
             self.links.values_mut().for_each(|link| link.unbind(now));
         }
         Ok(())
@@ -167,24 +167,24 @@ impl Session {
     /// Takes the end of a `Step::Submit`.
     pub(crate) fn settled(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         key: &str,
         is_written: bool,
     ) -> Result<(), Fault> {
         self.desk.note_settled(key);
-        folders.outgoing.turns.release(key);
-        let is_gone = folders.outgoing.rows.value(key).is_none();
+        shared.outgoing.turns.release(key);
+        let is_gone = shared.outgoing.rows.value(key).is_none();
         if is_written || is_gone { Ok(()) } else { Err(Fault::Unwritten) }
     }
 
     /// Takes the end of a `Step::Desk`.
     pub(crate) fn end_task(
         &mut self,
-        folders: &mut Folders,
+        shared: &mut SharedState,
         is_written: bool,
     ) -> Result<(), Fault> {
-        match self.desk.end_task(folders, is_written) {
-            Some(Done::Settled(key)) => return self.settled(folders, &key, is_written),
+        match self.desk.end_task(shared, is_written) {
+            Some(Done::Settled(key)) => return self.settled(shared, &key, is_written),
             Some(Done::Acknowledge((line, ticket), status)) => {
                 if let Some(link) = self.links.get_mut(&line) {
                     link.acknowledge(ticket, status);
@@ -195,8 +195,8 @@ impl Session {
         Ok(())
     }
 
-    fn is_idle(&self, folders: &Folders) -> bool {
-        self.desk.is_idle() && !folders.outgoing.turns.is_busy()
+    fn is_idle(&self, shared: &SharedState) -> bool {
+        self.desk.is_idle() && !shared.outgoing.turns.is_busy()
     }
 
     fn takes_work(&self) -> bool {
@@ -211,18 +211,18 @@ impl Session {
         if self.links.is_empty() { MOVES_MAX } else { configured }
     }
 
-    fn take_turn(&mut self, folders: &mut Folders, key: String) {
-        let now = folders.now.at;
+    fn take_turn(&mut self, shared: &mut SharedState, key: String) {
+        let now = shared.now.at;
         let link = self.links.get_mut(&Line::Main);
-        match (folders.take_turn(key, link.is_some()), link) {
+        match (shared.take_turn(key, link.is_some()), link) {
             (Turn::Submit(part, body), Some(link)) => {
                 let due = if now - self.submit_at < TIMER_SLACK { self.submit_at } else { now };
-                self.submit_at = due + folders.config.spacing;
+                self.submit_at = due + shared.config.spacing;
                 self.desk.note_submit(part.key.clone());
                 link.submit(now, &body, part);
             }
             (Turn::Submit(part, _), None) => {
-                folders.outgoing.turns.pause(&part.key, now + UNTIL_NEXT_SESSION);
+                shared.outgoing.turns.pause(&part.key, now + UNTIL_NEXT_SESSION);
             }
             (Turn::Setback(setback), _) => self.desk.add_setback(setback),
             (Turn::Written, _) => {}

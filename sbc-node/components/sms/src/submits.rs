@@ -1,23 +1,23 @@
-//! The way of an outgoing text: its next part, the centre's response, and its move to another centre.
+//! The path of an outgoing text: its next part, the SMSC's response, and its move to another SMSC.
 
 use std::time::Duration;
 
 use rusmpp::CommandStatus;
 use sbc_base::backoff::Backoff;
 use sbc_config::interconnect::{BindMode, Receipts};
-use sbc_contract::TextFate;
+use sbc_contract::DeliveryStatus;
 use sbc_table::Write;
 
-use crate::folders::{Folders, Step, WAITING_TTL};
-use crate::letter::{CentreWay, Outgoing};
 use crate::pdu::Submit;
 use crate::receipt::{PartOutcome, Share};
+use crate::shared::{SharedState, Step, WAITING_TTL};
+use crate::short_message::{Outgoing, StoredSmscTarget};
 use crate::text;
 use crate::writes::Batch;
 
 /// Without `validity`, an older message is not submitted.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// The shortest `validity_period` that centres take.
+/// The shortest `validity_period` that SMSCs take.
 const VALIDITY_MIN_S: u64 = 300;
 const THROTTLED_FOR: Duration = Duration::from_secs(1);
 const AFTER_FULL_QUEUE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -26,7 +26,7 @@ const AFTER_ERROR: Backoff = Backoff::new(Duration::from_secs(1), Duration::from
 const ERRORS_MAX: u32 = 20;
 /// A part that was under way on so many lost connections may be their cause. It is not sent again.
 const LOSSES_MAX: u32 = 3;
-/// After so many failures a text goes to another centre, if it can.
+/// After so many failures a text goes to another SMSC, if it can.
 const FAILURES_BEFORE_MOVE: u32 = 2;
 
 /// The next part of a message.
@@ -40,9 +40,9 @@ pub(crate) struct Part {
 
 /// The end of a part that needs a report. It is a task for the desk.
 pub(crate) enum Setback {
-    /// The centre will never have this part and the later ones.
-    GiveUp(Box<Part>, TextFate, Option<CommandStatus>),
-    /// The centre may have taken it.
+    /// The SMSC will never have this part and the later ones.
+    GiveUp(Box<Part>, DeliveryStatus, Option<CommandStatus>),
+    /// The SMSC may have taken it.
     Unconfirmed(Box<Part>),
 }
 
@@ -67,7 +67,7 @@ impl Part {
 
     fn encode(
         &self,
-        folders: &Folders,
+        shared: &SharedState,
         coding: u8,
         data: &[u8],
         left: Duration,
@@ -76,13 +76,13 @@ impl Part {
         let total = u8::try_from(self.total).ok()?;
         let number = u8::try_from(parts_sent + 1).ok()?;
         let header = (total > 1).then(|| text::header(*reference, total, number));
-        let validity_s = folders.config.validity.map(|_| left.as_secs().max(VALIDITY_MIN_S));
+        let validity_s = shared.config.validity.map(|_| left.as_secs().max(VALIDITY_MIN_S));
         let wants_receipt = self.wants_receipt;
-        Submit { from, to, coding, header, data, wants_receipt, validity_s }.encode(&folders.config)
+        Submit { from, to, coding, header, data, wants_receipt, validity_s }.encode(&shared.config)
     }
 }
 
-impl Folders {
+impl SharedState {
     pub(crate) fn take_turn(&mut self, key: String, is_bound: bool) -> Turn {
         let Some(mut message) = self.outgoing.rows.get(&key) else { return self.discard(key) };
         if message.parts_sent == 0 && self.has_moved(&key, &message) {
@@ -99,16 +99,17 @@ impl Folders {
         let left = self.config.validity.unwrap_or(WAIT_MAX).checked_sub(age);
         let tries = self.tries.get(&key).copied().unwrap_or_default();
         let failures = tries.errors + tries.full_queues + tries.losses;
-        // A phone joins only the parts that come from one centre.
+        // A phone joins only the parts that come from one SMSC.
         if (!is_bound || failures >= FAILURES_BEFORE_MOVE)
             && left.is_some()
             && message.parts_sent == 0
-            && let Some(way) = message.ways.iter().find(|way| self.is_open(&way.centre)).cloned()
+            && let Some(target) =
+                message.targets.iter().find(|target| self.is_open(&target.smsc)).cloned()
         {
             let moves = message.moves.get_or_insert_default();
             moves.count = moves.count.wrapping_add(1);
             moves.errors = moves.errors.saturating_add(tries.errors);
-            return self.move_to(key, message, way);
+            return self.move_to(key, message, target);
         }
         message.parts_unwatched.get_or_insert(message.parts_sent);
         let (coding, parts) = text::split(&message.text, self.config.alphabet);
@@ -119,7 +120,7 @@ impl Folders {
             return Turn::Setback(Setback::Unconfirmed(part));
         }
         let Some(left) = left else {
-            return Turn::Setback(Setback::GiveUp(part, TextFate::Expired, None));
+            return Turn::Setback(Setback::GiveUp(part, DeliveryStatus::Expired, None));
         };
         let data = parts.get(part.message.parts_sent);
         match data.and_then(|data| part.encode(self, coding, data, left)) {
@@ -128,7 +129,7 @@ impl Folders {
         }
     }
 
-    /// Deletes a row that is not a message for this centre.
+    /// Deletes a row that is not a message for this SMSC.
     fn discard(&mut self, key: String) -> Turn {
         let write = self.outgoing.rows.swap(&key, None);
         self.begin(Step::Submit(key), write);
@@ -139,16 +140,16 @@ impl Folders {
         &mut self,
         key: String,
         message: Outgoing,
-        CentreWay { centre, from, to }: CentreWay,
+        StoredSmscTarget { smsc, from, to }: StoredSmscTarget,
     ) -> Turn {
         let moved = Outgoing { from, to, ..message };
-        let mut batch = Batch::of(Write::put(&format!("{centre}/{key}"), &moved, WAITING_TTL));
+        let mut batch = Batch::of(Write::put(&format!("{smsc}/{key}"), &moved, WAITING_TTL));
         batch.push(self.outgoing.rows.swap(&key, None));
         self.writes.begin(Step::Submit(key), batch);
         Turn::Written
     }
 
-    /// The centre has taken a part under this id.
+    /// The SMSC has taken a part under this id.
     pub(crate) fn take_success(&mut self, part: Part, id: &str) {
         let mut batch = Batch::default();
         if part.wants_receipt && !id.is_empty() && self.outgoing.rows.value(&part.key).is_some() {
@@ -186,7 +187,7 @@ impl Folders {
                 tries.errors += 1;
                 AFTER_ERROR.nth(errors)
             }
-            _ => return Some(Setback::GiveUp(part, TextFate::Refused, Some(status))),
+            _ => return Some(Setback::GiveUp(part, DeliveryStatus::Refused, Some(status))),
         };
         if self.outgoing.rows.value(&part.key).is_some() {
             self.tries.insert(part.key.clone(), tries);
@@ -211,9 +212,14 @@ impl Folders {
         }
         let quoted = part.message.shortened();
         match setback {
-            Setback::GiveUp(part, fate, status) => {
+            Setback::GiveUp(part, delivery_status, status) => {
                 self.settle(batch, &quoted, &part.share(part.total), PartOutcome::Failed);
-                self.record_sent(&part.key, &quoted, fate, status.map(|it| format!("{it:?}")));
+                self.record_sent(
+                    &part.key,
+                    &quoted,
+                    delivery_status,
+                    status.map(|it| format!("{it:?}")),
+                );
                 batch.push(self.outgoing.rows.swap(&part.key, None));
                 batch.refund(quoted.debit.as_ref(), part.total.saturating_sub(quoted.parts_sent));
                 part.key
@@ -242,9 +248,13 @@ impl Folders {
             batch.push(self.outgoing.rows.put(&key, &message, WAITING_TTL));
             return key;
         }
-        self.fates.submitted += 1;
-        let fate = if message.is_unconfirmed { TextFate::Unconfirmed } else { TextFate::Submitted };
-        self.record_sent(&key, &message, fate, None);
+        self.counts.submitted += 1;
+        let delivery_status = if message.is_unconfirmed {
+            DeliveryStatus::Unconfirmed
+        } else {
+            DeliveryStatus::Submitted
+        };
+        self.record_sent(&key, &message, delivery_status, None);
         batch.push(self.outgoing.rows.delete(&key));
         key
     }

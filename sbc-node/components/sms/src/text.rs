@@ -24,9 +24,9 @@ const EXTENSION: [(u8, char); 10] = [
     (0x65, '€'),
 ];
 
-/// The place of a part in a long message.
+/// The position of a part in a long message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct PartPosition {
     pub(crate) reference: u16,
     pub(crate) total: u8,
     /// From 1.
@@ -60,7 +60,7 @@ pub(crate) fn split(text: &str, alphabet: Alphabet) -> (u8, Vec<Vec<u8>>) {
     (coding, parts)
 }
 
-/// A character in the centre's alphabet, and its septets. The centre converts every alphabet to that of GSM.
+/// A character in the SMSC's alphabet, and its septets. The SMSC converts every alphabet to that of GSM.
 fn default_code(c: char, alphabet: Alphabet) -> Option<(Vec<u8>, usize)> {
     let gsm = gsm_code(c)?;
     let septets = gsm.len();
@@ -153,7 +153,7 @@ pub(crate) fn header(reference: u8, total: u8, number: u8) -> [u8; 6] {
 /// The elements of a user data header that the gateway acts on.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<PartPosition>,
     /// The message is for an application, not for a person (TS 23.040 §9.2.3.24.3 and §9.2.3.24.4).
     pub(crate) has_ports: bool,
 }
@@ -162,23 +162,23 @@ pub(crate) struct Header {
 pub(crate) fn without_header(data: &[u8]) -> Option<(Header, &[u8])> {
     let (length, rest) = data.split_first()?;
     let (mut elements, text) = rest.split_at_checked(usize::from(*length))?;
-    let mut place = None;
+    let mut position = None;
     let mut has_ports = false;
     while let [id, length, rest @ ..] = elements {
         let (value, next) = rest.split_at_checked(usize::from(*length))?;
         elements = next;
         has_ports |= matches!(id, 4 | 5);
-        place = match (id, value) {
+        position = match (id, value) {
             (0, &[reference, total, number]) => {
-                Some(Place { reference: reference.into(), total, number })
+                Some(PartPosition { reference: reference.into(), total, number })
             }
             (8, &[high, low, total, number]) => {
-                Some(Place { reference: u16::from_be_bytes([high, low]), total, number })
+                Some(PartPosition { reference: u16::from_be_bytes([high, low]), total, number })
             }
-            (_, _) => place,
+            (_, _) => position,
         };
     }
-    Some((Header { place, has_ports }, text))
+    Some((Header { position, has_ports }, text))
 }
 
 #[cfg(test)]
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn smpp34_5_2_19_the_default_alphabet_is_that_of_the_centre() {
+    fn smpp34_5_2_19_the_default_alphabet_is_that_of_the_smsc() {
         assert_eq!(split("@_ü", Alphabet::Latin1), (GSM, vec![b"@_\xfc".to_vec()]));
         assert_eq!(split("€", Alphabet::Latin1).0, UCS2);
         assert_eq!(split("ü", Alphabet::Ascii).0, UCS2);
@@ -229,11 +229,11 @@ mod tests {
 
     #[test]
     fn a_header_may_have_a_long_reference_and_other_elements() {
-        let place = Place { reference: 0x0102, total: 3, number: 2 };
+        let position = PartPosition { reference: 0x0102, total: 3, number: 2 };
         let data = [9, 0x24, 1, 1, 8, 4, 1, 2, 3, 2, b'x'];
         assert_eq!(
             without_header(&data),
-            Some((Header { place: Some(place), has_ports: false }, &b"x"[..]))
+            Some((Header { position: Some(position), has_ports: false }, &b"x"[..]))
         );
         assert_eq!(without_header(&[5, 0, 4, 1, 2, 1]), None);
     }

@@ -1,4 +1,4 @@
-//! The order in which the messages of a folder are handled. Their shares take turns. Within a share the oldest
+//! The order in which the messages of a queue are handled. Their shares take turns. Within a share the oldest
 //! goes first, and one at a time for a recipient.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +98,7 @@ impl Turns {
         self.offer(&lane);
     }
 
-    /// The message keeps its place in the window until then, so the others slow down too.
+    /// The message keeps its position in the window until then, so the others slow down too.
     pub(crate) fn release_at(&mut self, key: &str, at: Instant) {
         debug_assert!(self.given.contains_key(key), "the message is not under way");
         self.alarms.insert((at, key.to_owned()));

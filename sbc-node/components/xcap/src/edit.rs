@@ -83,7 +83,7 @@ fn put_element(root: Node<'_, '_>, selector: &Selector, body: &str) -> Result<Ed
     Ok(Edited { text, is_new: present.is_none() })
 }
 
-/// The place of a new element by §8.2.3, and the text with it.
+/// The position of a new element by §8.2.3, and the text with it.
 fn insert(parent: Node<'_, '_>, selector: &Selector, body: &str) -> Result<(usize, String), Fault> {
     if parent.is_root() {
         return Err(Fault::CannotInsert);

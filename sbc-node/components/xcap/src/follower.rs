@@ -18,7 +18,7 @@ use sbc_store::feed::Feed;
 
 use crate::compile::{Author, compile, compile_services, main_address};
 use crate::store::{
-    LISTS_FOLDER, OpenWrite, OwnerRow, RULES_FOLDER, SERVICES_FOLDER, Store, deletions,
+    LISTS_PREFIX, OpenWrite, OwnerRow, RULES_PREFIX, SERVICES_PREFIX, Store, deletions,
 };
 
 /// The time between two looks at the clock and the configuration.
@@ -152,14 +152,14 @@ impl Follower {
     fn read(&mut self, feed: &mut Feed) -> BTreeSet<String> {
         // A member that has just started has old rows until it has a lease.
         let was_current = self.store.is_current();
-        let news = feed.news();
+        let updates = feed.updates();
         // A file that cannot be read has no rows, which would show everybody's presence.
         let is_readable = self.store.lasting.fault().is_none();
-        self.has_all_rows |= news.are_all && is_readable;
+        self.has_all_rows |= updates.are_all && is_readable;
         let mut rows = self.store.rows.lock();
         rows.are_known |= self.has_all_rows && was_current;
-        let changed = rows.take(&news).into_iter().collect();
-        self.written.extend(news.written);
+        let changed = rows.take(&updates).into_iter().collect();
+        self.written.extend(updates.written);
         changed
     }
 
@@ -242,8 +242,8 @@ impl Follower {
 }
 
 fn personal_lists(store: &Store, registrar: &RegistrarConfig, aor: &str) -> PersonalLists {
-    let [services, lists] = [SERVICES_FOLDER, LISTS_FOLDER]
-        .map(|folder| store.rows.lock().value(folder, aor).unwrap_or_default());
+    let [services, lists] = [SERVICES_PREFIX, LISTS_PREFIX]
+        .map(|key_prefix| store.rows.lock().value(key_prefix, aor).unwrap_or_default());
     let author = Author { aor, policy: &registrar.policy, users: &registrar.users };
     compile_services(author, &String::from_utf8_lossy(&services), &String::from_utf8_lossy(&lists))
 }
@@ -257,8 +257,8 @@ fn compile_user(
 ) -> Option<Arc<Rules>> {
     premises.until_ms.remove(aor);
     premises.spellings.remove(aor);
-    let rules = store.rows.lock().value(RULES_FOLDER, aor)?;
-    let lists = store.rows.lock().value(LISTS_FOLDER, aor).unwrap_or_default();
+    let rules = store.rows.lock().value(RULES_PREFIX, aor)?;
+    let lists = store.rows.lock().value(LISTS_PREFIX, aor).unwrap_or_default();
     let author = Author { aor, policy: &registrar.policy, users: &registrar.users };
     let (rules, lists) = (String::from_utf8_lossy(&rules), String::from_utf8_lossy(&lists));
     let compiled = compile(author, &rules, &lists, unix_ms());

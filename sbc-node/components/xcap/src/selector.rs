@@ -10,7 +10,7 @@ const STEPS_MAX: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selector {
     usage: Usage,
-    /// The way to the parent of the element.
+    /// The path to the parent of the element.
     parents: Vec<Step>,
     pub(crate) last: Step,
     pub(crate) terminal: Terminal,

@@ -28,7 +28,7 @@ use crate::address::{Address, aor_in};
 use crate::fault::Fault;
 use crate::follower::has_rules;
 use crate::request::{Effect, Request, Success, Verb};
-use crate::store::{LISTS_FOLDER, RULES_FOLDER, SERVICES_FOLDER, Store};
+use crate::store::{LISTS_PREFIX, RULES_PREFIX, SERVICES_PREFIX, Store};
 use crate::usage::{CAPABILITIES, DOCUMENT_BYTES_MAX, Usage};
 
 pub(crate) const LIMITS: Limits =
@@ -246,18 +246,18 @@ impl Server {
         if request.verb != Verb::Get {
             self.count_write(aor)?;
         }
-        let folder = match request.address.usage {
-            Usage::Rules => RULES_FOLDER,
-            Usage::Services => SERVICES_FOLDER,
-            Usage::Lists | Usage::Capabilities => LISTS_FOLDER,
+        let key_prefix = match request.address.usage {
+            Usage::Rules => RULES_PREFIX,
+            Usage::Services => SERVICES_PREFIX,
+            Usage::Lists | Usage::Capabilities => LISTS_PREFIX,
         };
-        let key = [folder, aor].concat();
+        let key = [key_prefix, aor].concat();
         let lane = store.lane(aor).await.ok_or(Refusal::Unavailable)?;
         for _ in 0..ATTEMPTS_MAX {
             if !store.can_serve(aor) {
                 break;
             }
-            let old = store.document(folder, aor);
+            let old = store.document(key_prefix, aor);
             let (request, stored, held) = (Arc::clone(request), old.clone(), Arc::clone(&lane));
             let work = tokio::task::spawn_blocking(move || {
                 let _lane = held;
@@ -277,7 +277,7 @@ impl Server {
                 return Ok(done);
             }
             // Nobody else has changed the document, so the log has not answered.
-            if store.document(folder, aor) == old {
+            if store.document(key_prefix, aor) == old {
                 break;
             }
         }

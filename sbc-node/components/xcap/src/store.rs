@@ -1,4 +1,4 @@
-//! This node's copy of all documents, and the way of a write to the task in `follower.rs`.
+//! This node's copy of all documents, and the path of a write to the task in `follower.rs`.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use sbc_cluster::Handle;
 use sbc_contract::registrar::Users;
 use sbc_runtime::driver::Inbox;
 use sbc_store::lasting_rows::LastingRows;
-use sbc_store::users::{self as stored, DOCUMENT_FOLDERS, Owner};
+use sbc_store::users::{self as stored, DOCUMENT_PREFIXES, Owner};
 use sbc_table::item_kinds::{XCAP_DOCUMENTS, XCAP_OWNERS};
-use sbc_table::{Kind, Row, RowNews, Table, Write};
+use sbc_table::{Kind, Row, RowUpdates, Table, Write};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
@@ -22,11 +22,11 @@ const LANE_WITHIN: Duration = Duration::from_secs(10);
 /// The bytes of all documents, which every node holds in memory. A backup must have room for them.
 const BYTES_MAX: usize = 64 << 20;
 
-pub(crate) const RULES_FOLDER: &str = DOCUMENT_FOLDERS[0];
-pub(crate) const LISTS_FOLDER: &str = DOCUMENT_FOLDERS[1];
-pub(crate) const SERVICES_FOLDER: &str = DOCUMENT_FOLDERS[2];
+pub(crate) const RULES_PREFIX: &str = DOCUMENT_PREFIXES[0];
+pub(crate) const LISTS_PREFIX: &str = DOCUMENT_PREFIXES[1];
+pub(crate) const SERVICES_PREFIX: &str = DOCUMENT_PREFIXES[2];
 
-/// A document. Its key is its folder and an address of its user.
+/// A document. Its key is the prefix of its kind and an address of its user.
 pub(crate) struct Text(pub(crate) String);
 
 impl Row for Text {
@@ -68,16 +68,16 @@ pub(crate) struct Rows {
 
 impl Rows {
     /// Returns the addresses whose documents have changed.
-    pub(crate) fn take(&mut self, news: &RowNews) -> Vec<String> {
-        self.owners.take(news);
+    pub(crate) fn take(&mut self, updates: &RowUpdates) -> Vec<String> {
+        self.owners.take(updates);
         let mut aors = Vec::new();
-        for (key, former) in self.documents.take(news) {
+        for (key, former) in self.documents.take(updates) {
             self.bytes = self.bytes.saturating_sub(former.map_or(0, |Text(text)| text.len()));
             self.bytes += self.documents.value(&key).map_or(0, Bytes::len);
             aors.extend(aor_of(&key));
         }
         // The sum is counted again only when that costs no more than the update.
-        if news.are_all || self.documents.is_empty() {
+        if updates.are_all || self.documents.is_empty() {
             let sizes = self.documents.rows().map(|(_, Text(text))| text.len());
             debug_assert_eq!(
                 self.bytes,
@@ -93,12 +93,12 @@ impl Rows {
         self.documents.keys_from("").filter_map(aor_of)
     }
 
-    pub(crate) fn value(&self, folder: &str, aor: &str) -> Option<Bytes> {
-        self.documents.value(&[folder, aor].concat()).cloned()
+    pub(crate) fn value(&self, key_prefix: &str, aor: &str) -> Option<Bytes> {
+        self.documents.value(&[key_prefix, aor].concat()).cloned()
     }
 
     pub(crate) fn has_documents(&self, aor: &str) -> bool {
-        DOCUMENT_FOLDERS.iter().any(|folder| self.value(folder, aor).is_some())
+        DOCUMENT_PREFIXES.iter().any(|key_prefix| self.value(key_prefix, aor).is_some())
     }
 
     /// The address under which a user has its documents. Its main address may have been another before.
@@ -115,7 +115,7 @@ impl Rows {
 }
 
 fn aor_of(key: &str) -> Option<String> {
-    DOCUMENT_FOLDERS.iter().find_map(|folder| key.strip_prefix(folder)).map(str::to_owned)
+    DOCUMENT_PREFIXES.iter().find_map(|key_prefix| key.strip_prefix(key_prefix)).map(str::to_owned)
 }
 
 /// The right to work on the documents of a user. A write keeps it until its end, even if its client has left.
@@ -170,9 +170,9 @@ impl Store {
 
     /// Reads a document. In a cluster it comes from the tables, because the copy lags by a turn. In that
     /// time a new owner of the address could read a document that was deleted with the former owner.
-    pub(crate) fn document(&self, folder: &str, aor: &str) -> Option<Bytes> {
-        let Some(cluster) = &self.cluster else { return self.rows.lock().value(folder, aor) };
-        let name = XCAP_DOCUMENTS.name(&[folder, aor].concat());
+    pub(crate) fn document(&self, key_prefix: &str, aor: &str) -> Option<Bytes> {
+        let Some(cluster) = &self.cluster else { return self.rows.lock().value(key_prefix, aor) };
+        let name = XCAP_DOCUMENTS.name(&[key_prefix, aor].concat());
         let value = cluster.read(|tables| Some(Arc::clone(&tables.item(name.as_bytes())?.value)));
         value.map(Bytes::from_owner)
     }
@@ -187,7 +187,7 @@ impl Store {
 
 /// The writes that delete all documents of an address.
 pub(crate) fn deletions(aor: &str) -> [Write; 3] {
-    DOCUMENT_FOLDERS.map(|folder| Write::delete::<Text>(&[folder, aor].concat()))
+    DOCUMENT_PREFIXES.map(|key_prefix| Write::delete::<Text>(&[key_prefix, aor].concat()))
 }
 
 #[cfg(test)]
@@ -213,13 +213,13 @@ mod tests {
         let lasting = LastingRows::new(Some(cluster.clone()), &[&XCAP_DOCUMENTS], None);
         let mut feed = lasting.feed("documents").unwrap();
         let store = Store::new(Some(cluster.clone()), Arc::new(lasting));
-        let name = XCAP_DOCUMENTS.name(&[LISTS_FOLDER, BOB].concat());
+        let name = XCAP_DOCUMENTS.name(&[LISTS_PREFIX, BOB].concat());
 
         apply(Command::put_item(name.as_bytes(), None, "lists".into()));
-        assert_eq!(store.document(LISTS_FOLDER, BOB), Some("lists".into()));
-        assert_eq!(store.rows.lock().take(&feed.news()), [BOB]);
+        assert_eq!(store.document(LISTS_PREFIX, BOB), Some("lists".into()));
+        assert_eq!(store.rows.lock().take(&feed.updates()), [BOB]);
         apply(Command::delete_item(name.as_bytes()));
-        assert_eq!(store.document(LISTS_FOLDER, BOB), None);
+        assert_eq!(store.document(LISTS_PREFIX, BOB), None);
         cluster.stop();
     }
 }

@@ -114,11 +114,13 @@ pub(crate) fn fingerprint(texts: &[&str]) -> String {
 /// a user would not do, because it has the caller ID, which users may share.
 fn sender(request: &Message, config: &XmppConfig) -> Result<String, Refusal> {
     let from = request.from().ok().and_then(|from| from.uri().ok()).ok_or((400, ""))?;
-    let mut wishes = request.lines(HeaderName::Privacy).flat_map(|line| line.split([';', ',']));
-    let hides = |wish: &str| matches!(&*wish.trim().to_ascii_lowercase(), "id" | "user" | "header");
+    let mut privacy_values =
+        request.lines(HeaderName::Privacy).flat_map(|line| line.split([';', ',']));
+    let hides =
+        |privacy: &str| matches!(&*privacy.trim().to_ascii_lowercase(), "id" | "user" | "header");
     let is_nameless = from.host().eq_ignore_ascii_case(ANONYMOUS)
         || from.user_decoded().eq_ignore_ascii_case("anonymous");
-    if is_nameless || wishes.any(hides) {
+    if is_nameless || privacy_values.any(hides) {
         return Err((403, "XMPP Needs a Sender"));
     }
     match request.other(RETURN_PATH_HEADER).and_then(user_of_return_path) {

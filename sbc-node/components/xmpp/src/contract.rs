@@ -8,17 +8,17 @@ use sbc_contract::net::INTERNAL;
 use sbc_contract::sip::{Builder, HeaderName, MAX_FORWARDS, Method};
 use sbc_runtime::ports::Origin;
 use sbc_stream::ConnectionEvent;
-use sbc_table::{RowNews, Standing, Write};
+use sbc_table::{NodeMembership, RowUpdates, Write};
 
 use crate::rows::RemoteDialog;
 
 /// The facts of one turn, which all gateways of a node share.
 pub(crate) struct Turn<'a> {
     pub(crate) now: WallClock,
-    pub(crate) standing: &'a Standing,
+    pub(crate) membership: &'a NodeMembership,
     /// The core refuses new requests, so another node must have the connection.
     pub(crate) is_draining: bool,
-    pub(crate) news: &'a RowNews,
+    pub(crate) updates: &'a RowUpdates,
 }
 
 #[derive(Debug)]

@@ -132,10 +132,10 @@ impl Machine for Task {
         if std::mem::take(&mut self.is_outdated) {
             self.configure(driver);
         }
-        let news = &driver.feed.news();
-        let standing = &driver.feed.standing();
+        let updates = &driver.feed.updates();
+        let membership = &driver.feed.membership();
         let is_draining = driver.feed.is_draining();
-        let turn = Turn { now: driver.now(), standing, is_draining, news };
+        let turn = Turn { now: driver.now(), membership, is_draining, updates };
         for running in self.running.values_mut() {
             running.gateway.handle(&turn, running.inputs.drain(..));
         }

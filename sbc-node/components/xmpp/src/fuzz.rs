@@ -11,7 +11,7 @@ use sbc_contract::presence::Document;
 use sbc_contract::sip::{Limits, parse, validate};
 use sbc_runtime::ports::{Origin, flow_of};
 use sbc_stream::ConnectionEvent;
-use sbc_table::{Memory, Standing};
+use sbc_table::{Memory, NodeMembership};
 
 use crate::availability::PIDF;
 use crate::contract::{Input, Output, Turn};
@@ -56,10 +56,13 @@ pub fn fuzz_xmpp(data: &[u8]) {
     ];
     let mut gateway = Gateway::new(config.clone(), 0, began, 0);
     let (mut rows, mut server) = (Memory::default(), Reader::new());
-    let standing = &Standing { has_lease: true, live_nodes: Vec::new() };
+    let membership = &NodeMembership { has_lease: true, live_nodes: Vec::new() };
     for (ms, input) in (0..).step_by(250).zip(inputs) {
         let now = WallClock::new(began + Duration::from_millis(ms), ms);
-        gateway.handle(&Turn { now, standing, is_draining: false, news: &rows.news(ms) }, input);
+        gateway.handle(
+            &Turn { now, membership, is_draining: false, updates: &rows.updates(ms) },
+            input,
+        );
         while let Some(output) = gateway.poll() {
             match output {
                 Output::Write(write) => rows.write(ms, write),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use sbc_config::xmpp::XmppConfig;
 use sbc_contract::sip::{Limits, Message, parse};
 use sbc_stream::ConnectionEvent;
-use sbc_table::RowNews;
+use sbc_table::RowUpdates;
 
 use crate::contract::{Input, Output, Status, Turn};
 use crate::deliveries::Deliveries;
@@ -93,7 +93,7 @@ impl Gateway {
         }
         self.flush();
         debug_assert!(
-            self.role.session().is_none() || turn.standing.has_lease,
+            self.role.session().is_none() || turn.membership.has_lease,
             "it is connected without a lease"
         );
         debug_assert!(self.deadline().is_none_or(|at| at > turn.now.at), "a timer is still due");
@@ -142,17 +142,18 @@ impl Gateway {
     }
 
     /// Takes the time, the rows and the state of the cluster.
-    fn follow(&mut self, Turn { now, standing, news, .. }: &Turn<'_>) {
+    fn follow(&mut self, Turn { now, membership, updates, .. }: &Turn<'_>) {
         let shared = &mut self.shared;
         let was_holder = shared.holder() == Some(shared.node);
-        let before = replace(&mut shared.standing, (*standing).clone());
+        let before = replace(&mut shared.membership, (*membership).clone());
         shared.now = now.at;
         shared.now_ms = now.unix_ms.saturating_sub_signed(now.offset_ms.unwrap_or(0));
-        shared.claim.take(news);
-        if matches!(self.role, Role::Holding(_)) && !(standing.has_lease && shared.claim.is_own()) {
+        shared.claim.take(updates);
+        if matches!(self.role, Role::Holding(_)) && !(membership.has_lease && shared.claim.is_own())
+        {
             self.fail(&Fault::Deposed);
         }
-        self.take_rows(news);
+        self.take_rows(updates);
 
         let shared = &mut self.shared;
         self.unheld_since = match shared.holder() {
@@ -161,19 +162,19 @@ impl Gateway {
         };
         let is_down = self.unheld_since.is_some_and(|since| since + DOWN_AFTER <= now.at);
         let has_changed = replace(&mut shared.is_down, is_down) != is_down
-            || (standing.has_lease && !before.has_lease);
+            || (membership.has_lease && !before.has_lease);
         let is_holder = shared.holder() == Some(shared.node);
-        if has_changed || is_holder != was_holder || before.live_nodes != standing.live_nodes {
+        if has_changed || is_holder != was_holder || before.live_nodes != membership.live_nodes {
             self.notifier.review_all(shared, has_changed);
         }
     }
 
-    fn take_rows(&mut self, news: &RowNews) {
+    fn take_rows(&mut self, updates: &RowUpdates) {
         let shared = &mut self.shared;
-        shared.subscribers.take(news);
-        let contacts = shared.contacts.take(news);
-        let watchers = shared.watchers.take(news);
-        let errands = shared.errands.take(news);
+        shared.subscribers.take(updates);
+        let contacts = shared.contacts.take(updates);
+        let watchers = shared.watchers.take(updates);
+        let queued_requests = shared.queued_requests.take(updates);
         for key in contacts.keys() {
             self.notifier.contact_changed(shared, key);
         }
@@ -183,13 +184,13 @@ impl Gateway {
                 session.contacts.watcher_changed(shared, tag, former.as_ref());
             }
         }
-        for key in errands.keys() {
-            self.intake.errand_changed(shared, key);
+        for key in queued_requests.keys() {
+            self.intake.request_changed(shared, key);
             if let Some(session) = self.role.session() {
-                session.errand_changed(shared, key);
+                session.request_changed(shared, key);
             }
         }
-        for (name, is_applied) in &news.written {
+        for (name, is_applied) in &updates.written {
             if self.shared.end_write(name) {
                 self.written(name, *is_applied);
             }
@@ -284,10 +285,10 @@ impl Gateway {
         let is_open = shared.is_open(&shared.claim.name());
         let write = match &self.role {
             Role::Standby => {
-                if shared.claim.is_bound_elsewhere(&shared.standing.live_nodes) {
+                if shared.claim.is_bound_elsewhere(&shared.membership.live_nodes) {
                     self.fault = None;
                 }
-                shared.claim.pursue(shared.now, &shared.standing, is_wanted)
+                shared.claim.pursue(shared.now, &shared.membership, is_wanted)
             }
             Role::Holding(_) | Role::Leaving if is_open => None,
             // Until this is written, the nodes take the server for down.
@@ -298,7 +299,7 @@ impl Gateway {
             Role::Leaving => {
                 self.role = Role::Standby;
                 // A node that stops without a majority would wait for the write in vain.
-                shared.claim.release(shared.now, shared.standing.has_lease || !self.is_stopping)
+                shared.claim.release(shared.now, shared.membership.has_lease || !self.is_stopping)
             }
         };
         if let Some(write) = write {

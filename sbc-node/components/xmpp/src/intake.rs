@@ -13,7 +13,7 @@ use crate::address::{Jid, Pair};
 use crate::availability::{Availability, PIDF};
 use crate::contract::Output;
 use crate::errors::Refusal;
-use crate::rows::{ERRAND_TTL, Errand, Notice, RemoteDialog, SubscriptionState, Watcher};
+use crate::rows::{Notice, QueuedRequest, REQUEST_TTL, RemoteDialog, SubscriptionState, Watcher};
 use crate::shared::Shared;
 use crate::subscribers::Subscribers;
 use crate::text::Text;
@@ -55,8 +55,8 @@ struct OpenRequest {
 }
 
 enum Work {
-    /// The holder has to carry out the errand with this key.
-    Errand(String),
+    /// The holder has to carry out the queued request with this key.
+    QueuedRequest(String),
     /// The row with this tag has to be written.
     Watcher { tag: String, expires_s: u32 },
 }
@@ -88,7 +88,7 @@ impl Intake {
             Some(Method::Ack) | None => return,
             Some(Method::Options | Method::Cancel) => Ok(Step::Answer(200)),
             Some(Method::Message | Method::Subscribe | Method::Notify)
-                if !shared.standing.has_lease
+                if !shared.membership.has_lease
                     || self.is_stopped
                     || self.pending.len() >= PENDING_MAX =>
             {
@@ -124,14 +124,14 @@ impl Intake {
         match waiting.work {
             _ if !is_applied => self.answer(shared, name, 503),
             Work::Watcher { .. } => self.answer(shared, name, 200),
-            Work::Errand(_) => {}
+            Work::QueuedRequest(_) => {}
         }
     }
 
-    pub(crate) fn errand_changed(&mut self, shared: &mut Shared, key: &str) {
-        let name = shared.errands.name(key);
+    pub(crate) fn request_changed(&mut self, shared: &mut Shared, key: &str) {
+        let name = shared.queued_requests.name(key);
         if self.by_row.contains_key(&name)
-            && let Some(Errand::Done(status)) = shared.errands.get(key)
+            && let Some(QueuedRequest::Done(status)) = shared.queued_requests.get(key)
         {
             self.answer(shared, &name, status);
         }
@@ -141,7 +141,7 @@ impl Intake {
         while let Some(branch) = self.timers.pop_due(shared.now) {
             let name = match self.pending.get(&branch) {
                 Some(Pending::Waiting(waiting)) => match &waiting.work {
-                    Work::Errand(key) => shared.errands.name(key),
+                    Work::QueuedRequest(key) => shared.queued_requests.name(key),
                     Work::Watcher { tag, .. } => shared.watchers.name(tag),
                 },
                 Some(Pending::Answered(_)) | None => {
@@ -173,8 +173,8 @@ impl Intake {
         let Some(Pending::Waiting(waiting)) = self.pending.remove(&branch) else { return };
         let OpenRequest { origin, request, work } = *waiting;
         let out = match work {
-            Work::Errand(key) => {
-                shared.write(shared.errands.delete(&key));
+            Work::QueuedRequest(key) => {
+                shared.write(shared.queued_requests.delete(&key));
                 response(&request, (status, ""), "xmpp")
             }
             Work::Watcher { tag, expires_s } => {
@@ -202,7 +202,7 @@ impl Intake {
             return Err((503, "No XMPP Server"));
         }
         let until_ms = shared.now_ms + ANSWER_WITHIN_MS;
-        self.errand(shared, &Errand::Message { pair, text, until_ms })
+        self.queue_request(shared, &QueuedRequest::Message { pair, text, until_ms })
     }
 
     /// A presence server behind the SBC sends its NOTIFY to any node.
@@ -221,16 +221,19 @@ impl Intake {
         if sender.is_none() || sender != shared.holder() {
             return Err((481, ""));
         }
-        self.errand(shared, &Errand::Notify(notice))
+        self.queue_request(shared, &QueuedRequest::Notify(notice))
     }
 
-    fn errand(&mut self, shared: &Shared, errand: &Errand) -> Result<Step, Refusal> {
-        if shared.errands.room() <= shared.open_writes() {
+    fn queue_request(&mut self, shared: &Shared, queued: &QueuedRequest) -> Result<Step, Refusal> {
+        if shared.queued_requests.room() <= shared.open_writes() {
             return Err((503, ""));
         }
         self.serial = (self.serial + 1) % 1_000_000;
         let key = format!("{:013}-{:06}-{}", shared.now_ms, self.serial, shared.node);
-        Ok(Step::Write(shared.errands.put(&key, errand, ERRAND_TTL), Work::Errand(key)))
+        Ok(Step::Write(
+            shared.queued_requests.put(&key, queued, REQUEST_TTL),
+            Work::QueuedRequest(key),
+        ))
     }
 
     fn take_subscribe(&self, shared: &mut Shared, request: &Message) -> Result<Step, Refusal> {

@@ -4,13 +4,13 @@
 //!
 //! ```text
 //!                 any node                row             the holder
-//! MESSAGE    ──▶  intake      ──▶     Errand      ──▶   session      ──▶  <message/>
+//! MESSAGE    ──▶  intake      ──▶  QueuedRequest  ──▶   session      ──▶  <message/>
 //! its status ◀──              ◀──                 ◀──                ◀──  a bounce, or a pong
 //! SUBSCRIBE  ──▶  intake      ──▶     Watcher     ──▶   contacts     ──▶  subscribe
 //! NOTIFY     ◀──  notifier    ◀──     Contact     ◀──                ◀──  <presence/>
 //! MESSAGE    ◀───────────────────────────────────────   deliveries   ◀──  <message/>
 //! SUBSCRIBE  ◀───────────────────── Subscriber ──────   subscribers  ◀──  subscribe
-//! NOTIFY     ──▶  intake      ──▶     Errand      ──▶                ──▶  <presence/>
+//! NOTIFY     ──▶  intake      ──▶  QueuedRequest  ──▶                ──▶  <presence/>
 //! ```
 //!
 //! A *user* is on the side of SIP, and a *contact* on that of XMPP. Only `driver.rs` has sockets and tasks.

@@ -81,7 +81,9 @@ impl Notifier {
     pub(crate) fn work(&mut self, shared: &mut Shared) {
         while let Some(tag) = self.timers.pop_due(shared.now) {
             match shared.watchers.get(&tag) {
-                _ if !shared.standing.has_lease => self.timers.set(&tag, shared.now + RETRY_AFTER),
+                _ if !shared.membership.has_lease => {
+                    self.timers.set(&tag, shared.now + RETRY_AFTER)
+                }
                 // Its SUBSCRIBE has no response yet.
                 _ if shared.is_open(&shared.watchers.name(&tag)) => {
                     self.timers.set(&tag, shared.now + PACE);
@@ -97,9 +99,10 @@ impl Notifier {
     }
 
     fn review(&mut self, shared: &Shared, tag: &str, at: Instant, has_changed: bool) {
-        let is_heir = shared.holder() == Some(shared.node);
+        let is_successor = shared.holder() == Some(shared.node);
         let is_own = |it: &Watcher| {
-            it.node == shared.node || (is_heir && !shared.standing.live_nodes.contains(&it.node))
+            it.node == shared.node
+                || (is_successor && !shared.membership.live_nodes.contains(&it.node))
         };
         let Some(watcher) = shared.watchers.get(tag).filter(is_own) else {
             return self.forget(tag);

@@ -26,7 +26,7 @@ pub(crate) struct BadStream;
 
 /// The kind of markup that the last byte belongs to.
 #[derive(Clone, Copy, Debug, Default)]
-enum Place {
+enum MarkupKind {
     #[default]
     Text,
     /// Behind `<`.
@@ -48,7 +48,7 @@ enum Place {
 
 #[derive(Default)]
 pub(crate) struct Reader {
-    place: Place,
+    markup: MarkupKind,
     /// The number of open elements, with that of the stream.
     depth: usize,
     /// The present stanza, as far as it fits.
@@ -64,9 +64,9 @@ impl Reader {
     pub(crate) fn read(&mut self, data: &mut &[u8]) -> Result<Option<StreamPart>, BadStream> {
         while let Some(&byte) = data.split_off_first() {
             let before = self.depth;
-            let was_text = matches!(self.place, Place::Text);
-            self.place = self.advance(byte)?;
-            let is_between = self.depth <= 1 && matches!(self.place, Place::Text);
+            let was_text = matches!(self.markup, MarkupKind::Text);
+            self.markup = self.advance(byte)?;
+            let is_between = self.depth <= 1 && matches!(self.markup, MarkupKind::Text);
             if is_between && was_text {
                 continue;
             }
@@ -89,32 +89,43 @@ impl Reader {
         Ok(None)
     }
 
-    fn advance(&mut self, byte: u8) -> Result<Place, BadStream> {
-        Ok(match (self.place, byte) {
-            (Place::Text, b'<') => Place::Markup,
-            (Place::Text, _) if self.depth > 0 || byte.is_ascii_whitespace() => Place::Text,
-            (Place::Markup, b'/') => Place::EndTag,
-            (Place::Markup, b'!') => Place::Bang,
-            (Place::Markup, b'?') if self.depth == 0 => Place::Declaration,
-            (Place::Bang, b'[') => Place::Cdata { brackets: 0 },
-            (Place::Text | Place::Bang, _) | (Place::Markup, b'?') => return Err(BadStream),
-            (Place::StartTag { is_empty }, b'>') => {
+    fn advance(&mut self, byte: u8) -> Result<MarkupKind, BadStream> {
+        Ok(match (self.markup, byte) {
+            (MarkupKind::Text, b'<') => MarkupKind::Markup,
+            (MarkupKind::Text, _) if self.depth > 0 || byte.is_ascii_whitespace() => {
+                MarkupKind::Text
+            }
+            (MarkupKind::Markup, b'/') => MarkupKind::EndTag,
+            (MarkupKind::Markup, b'!') => MarkupKind::Bang,
+            (MarkupKind::Markup, b'?') if self.depth == 0 => MarkupKind::Declaration,
+            (MarkupKind::Bang, b'[') => MarkupKind::Cdata { brackets: 0 },
+            (MarkupKind::Text | MarkupKind::Bang, _) | (MarkupKind::Markup, b'?') => {
+                return Err(BadStream);
+            }
+            (MarkupKind::StartTag { is_empty }, b'>') => {
                 self.depth += usize::from(!is_empty);
-                Place::Text
+                MarkupKind::Text
             }
-            (Place::StartTag { .. }, b'"' | b'\'') => Place::Value { quote: byte },
-            (Place::Markup | Place::StartTag { .. }, _) => {
-                Place::StartTag { is_empty: byte == b'/' }
+            (MarkupKind::StartTag { .. }, b'"' | b'\'') => MarkupKind::Value { quote: byte },
+            (MarkupKind::Markup | MarkupKind::StartTag { .. }, _) => {
+                MarkupKind::StartTag { is_empty: byte == b'/' }
             }
-            (Place::Value { quote }, _) if byte == quote => Place::StartTag { is_empty: false },
-            (Place::EndTag, b'>') => {
+            (MarkupKind::Value { quote }, _) if byte == quote => {
+                MarkupKind::StartTag { is_empty: false }
+            }
+            (MarkupKind::EndTag, b'>') => {
                 self.depth = self.depth.checked_sub(1).ok_or(BadStream)?;
-                Place::Text
+                MarkupKind::Text
             }
-            (Place::Cdata { brackets: 2 } | Place::Declaration, b'>') => Place::Text,
-            (Place::Cdata { brackets }, b']') => Place::Cdata { brackets: brackets.min(1) + 1 },
-            (Place::Cdata { .. }, _) => Place::Cdata { brackets: 0 },
-            (place @ (Place::Value { .. } | Place::EndTag | Place::Declaration), _) => place,
+            (MarkupKind::Cdata { brackets: 2 } | MarkupKind::Declaration, b'>') => MarkupKind::Text,
+            (MarkupKind::Cdata { brackets }, b']') => {
+                MarkupKind::Cdata { brackets: brackets.min(1) + 1 }
+            }
+            (MarkupKind::Cdata { .. }, _) => MarkupKind::Cdata { brackets: 0 },
+            (
+                markup @ (MarkupKind::Value { .. } | MarkupKind::EndTag | MarkupKind::Declaration),
+                _,
+            ) => markup,
         })
     }
 }

@@ -12,12 +12,12 @@ use crate::availability::{Availability, Clients};
 use crate::text::Text;
 
 pub(crate) const ALL_KINDS: &[&Kind] =
-    &[&XMPP_CONNECTIONS, &XMPP_CONTACTS, &XMPP_ERRANDS, &XMPP_SUBSCRIBERS, &XMPP_WATCHERS];
-pub(crate) const ERRAND_TTL: Option<Duration> = Some(Duration::from_secs(30));
+    &[&XMPP_CONNECTIONS, &XMPP_CONTACTS, &XMPP_REQUESTS, &XMPP_SUBSCRIBERS, &XMPP_WATCHERS];
+pub(crate) const REQUEST_TTL: Option<Duration> = Some(Duration::from_secs(30));
 
 /// A request that waits at some node for the holder. The keys sort by time.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Errand {
+pub(crate) enum QueuedRequest {
     /// Its sender is refused at `until_ms`.
     Message {
         pair: Pair,
@@ -99,8 +99,8 @@ pub(crate) struct Subscriber {
     pub(crate) renewed_ms: u64,
 }
 
-impl JsonRow for Errand {
-    const KIND: &'static Kind = &XMPP_ERRANDS;
+impl JsonRow for QueuedRequest {
+    const KIND: &'static Kind = &XMPP_REQUESTS;
 }
 
 impl JsonRow for Watcher {

@@ -1,4 +1,4 @@
-//! The work of the holder on a connection that the server has accepted: it carries out the errands, and gives
+//! The work of the holder on a connection that the server has accepted: it carries out the queued requests, and gives
 //! each stanza to its part.
 //!
 //! XMPP confirms no message. So a ping to the recipient follows each. The server keeps their order (RFC 6120
@@ -12,7 +12,7 @@ use crate::contacts::Contacts;
 use crate::deliveries::Deliveries;
 use crate::errors::{Condition, reply_to, status_of};
 use crate::link::PING;
-use crate::rows::{ERRAND_TTL, Errand};
+use crate::rows::{QueuedRequest, REQUEST_TTL};
 use crate::shared::Shared;
 use crate::subscribers::Subscribers;
 use crate::xml::Element;
@@ -23,7 +23,7 @@ const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Session {
     pub(crate) contacts: Contacts,
     pub(crate) subscribers: Subscribers,
-    /// The messages without a verdict, by the keys of their errands, which are their ids too.
+    /// The messages without a verdict, by the keys of their queued requests, which are their ids too.
     unconfirmed: BTreeMap<String, Pair>,
 }
 
@@ -34,25 +34,25 @@ impl Session {
             subscribers: Subscribers::new(shared),
             unconfirmed: BTreeMap::new(),
         };
-        for key in Vec::from_iter(shared.errands.keys_from("").map(str::to_owned)) {
-            session.errand_changed(shared, &key);
+        for key in Vec::from_iter(shared.queued_requests.keys_from("").map(str::to_owned)) {
+            session.request_changed(shared, &key);
         }
         session
     }
 
-    pub(crate) fn errand_changed(&mut self, shared: &mut Shared, key: &str) {
-        match shared.errands.get(key) {
-            Some(Errand::Message { pair, text, until_ms }) if shared.now_ms < until_ms => {
+    pub(crate) fn request_changed(&mut self, shared: &mut Shared, key: &str) {
+        match shared.queued_requests.get(key) {
+            Some(QueuedRequest::Message { pair, text, until_ms }) if shared.now_ms < until_ms => {
                 shared.send(&text.fill(pair.stanza("message", &shared.config).with("id", key)));
                 let iq = pair.stanza("iq", &shared.config).with("id", key).with("type", "get");
                 shared.send(&iq.and(Element::new("ping").with("xmlns", PING)));
                 self.unconfirmed.insert(key.to_owned(), pair);
             }
-            Some(Errand::Notify(notice)) => {
+            Some(QueuedRequest::Notify(notice)) => {
                 let status = self.subscribers.notified(shared, notice);
                 finish(shared, key, status);
             }
-            Some(Errand::Message { .. } | Errand::Done(_)) | None => {
+            Some(QueuedRequest::Message { .. } | QueuedRequest::Done(_)) | None => {
                 self.unconfirmed.remove(key);
             }
         }
@@ -124,7 +124,7 @@ fn is_unreachable(error: &Element) -> bool {
 }
 
 fn finish(shared: &mut Shared, key: &str, status: u16) {
-    shared.write(shared.errands.put(key, &Errand::Done(status), ERRAND_TTL));
+    shared.write(shared.queued_requests.put(key, &QueuedRequest::Done(status), REQUEST_TTL));
 }
 
 /// RFC 6120 §8.2.3: every query gets an answer. None says whether a user exists.

@@ -9,12 +9,12 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use sbc_config::xmpp::XmppConfig;
 use sbc_table::item_kinds::XMPP_CONNECTIONS;
-use sbc_table::{Claim, Standing, Table, Write};
+use sbc_table::{Claim, NodeMembership, Table, Write};
 
 use crate::address::fingerprint;
 use crate::contract::{Counts, Output, Request};
 use crate::errors::{Condition, reply_to};
-use crate::rows::{Contact, Errand, Subscriber, Watcher};
+use crate::rows::{Contact, QueuedRequest, Subscriber, Watcher};
 use crate::xml::Element;
 
 /// Longer than timer F, after which the core answers for a silent phone.
@@ -26,13 +26,13 @@ pub(crate) struct Shared {
     pub(crate) now: Instant,
     /// The cluster's clock.
     pub(crate) now_ms: u64,
-    pub(crate) standing: Standing,
+    pub(crate) membership: NodeMembership,
     /// No node has had a connection for longer than a takeover lasts.
     pub(crate) is_down: bool,
     pub(crate) claim: Claim,
-    /// The key of the claim, and the folder in the tables.
+    /// The key of the claim, and the key prefix in the tables.
     key: String,
-    pub(crate) errands: Table<Errand>,
+    pub(crate) queued_requests: Table<QueuedRequest>,
     pub(crate) watchers: Table<Watcher>,
     pub(crate) contacts: Table<Contact>,
     pub(crate) subscribers: Table<Subscriber>,
@@ -49,19 +49,19 @@ impl Shared {
     pub(crate) fn new(config: XmppConfig, node: u64, now: Instant, seed: u64) -> Shared {
         // With another component or another tenant, the names in the rows would stand for other people.
         let key = fingerprint(&[&config.component, &config.sip_domain]);
-        let folder = &format!("{key}/");
+        let key_prefix = &format!("{key}/");
         Shared {
             config,
             node,
             now,
             now_ms: 0,
-            standing: Standing { has_lease: false, live_nodes: Vec::new() },
+            membership: NodeMembership { has_lease: false, live_nodes: Vec::new() },
             is_down: false,
             claim: Claim::new(&XMPP_CONNECTIONS, &key, node),
-            errands: Table::within(folder),
-            watchers: Table::within(folder),
-            contacts: Table::within(folder),
-            subscribers: Table::within(folder),
+            queued_requests: Table::within(key_prefix),
+            watchers: Table::within(key_prefix),
+            contacts: Table::within(key_prefix),
+            subscribers: Table::within(key_prefix),
             key,
             counts: Counts::default(),
             out: VecDeque::new(),
@@ -73,7 +73,7 @@ impl Shared {
 
     /// The node that has the connection.
     pub(crate) fn holder(&self) -> Option<u64> {
-        self.claim.bound_node(&self.key, &self.standing.live_nodes)
+        self.claim.bound_node(&self.key, &self.membership.live_nodes)
     }
 
     /// A tag that names this node.
@@ -85,8 +85,8 @@ impl Shared {
     pub(crate) fn write(&mut self, write: Write) {
         match self.writes.entry(write.name.clone()) {
             Entry::Occupied(mut next) => *next.get_mut() = Some(write),
-            Entry::Vacant(place) => {
-                place.insert(None);
+            Entry::Vacant(vacant) => {
+                vacant.insert(None);
                 self.out.push_back(Output::Write(write));
             }
         }

@@ -27,8 +27,8 @@ use super::value::swallowed_port;
 use super::{
     AdminConfig, Config, DeckFiles, NodeConfig, Origin, Problem, Surroundings, TlsFiles, class,
     console, control, diff, empty_prefix, floating, guard, history, interface, internal, lookup,
-    mentioned, place, portal, presence, queues, raw, reach, registrar, route, rule, secure,
-    services, stir, stun, trunk,
+    mentioned, portal, presence, queues, raw, reach, registrar, route, rule, secure, services,
+    stir, stun, trunk, variables,
 };
 use cluster::cluster;
 pub(super) use context::{Context, name_fault};
@@ -61,7 +61,7 @@ fn convert_with(
 ) -> Result<Config, Vec<Problem>> {
     let sources = Texts::new(text, version);
     let lines = sources.lines();
-    let reading = place::read(&sources, &lines, surroundings)?;
+    let reading = variables::read(&sources, &lines, surroundings)?;
     let mut cx = Context {
         surroundings,
         lines,

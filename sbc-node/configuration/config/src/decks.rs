@@ -32,8 +32,8 @@ impl DeckFiles {
     pub(crate) fn changes_since(&self, old: &DeckFiles) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut note = |name: &str, what: &str| {
-            let (place, what) = (format!("rate deck \"{name}\""), what.to_owned());
-            changes.push(Change { place, what, restart: false });
+            let (location, what) = (format!("rate deck \"{name}\""), what.to_owned());
+            changes.push(Change { location, what, restart: false });
         };
         for (name, (digest, _)) in &self.shared {
             match old.shared.get(name) {

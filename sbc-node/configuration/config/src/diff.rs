@@ -39,7 +39,7 @@ impl fmt::Debug for Written {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The key: `trunk "carrier" max-calls`.
-    pub place: String,
+    pub location: String,
     /// The change: `30 → 50`, `added`, `removed`, `changed`.
     pub what: String,
     /// The change takes effect only after a restart.
@@ -49,7 +49,7 @@ pub struct Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let restart = if self.restart { " (needs a restart)" } else { "" };
-        write!(f, "{}: {}{restart}", self.place, self.what)
+        write!(f, "{}: {}{restart}", self.location, self.what)
     }
 }
 
@@ -60,11 +60,11 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut shown = Vec::new();
     tables(&old.document, &new.document, "", "", &mut shown);
     let shown: HashMap<_, _> =
-        shown.into_iter().map(|change| (change.place, change.what)).collect();
+        shown.into_iter().map(|change| (change.location, change.what)).collect();
     // Items without names that come and go may have one place.
     for change in changes.iter_mut().filter(|it| !matches!(&*it.what, "added" | "removed")) {
         // The documents without secrets are equal where only a secret has changed.
-        change.what = shown.get(&change.place).map_or("changed", String::as_str).to_owned();
+        change.what = shown.get(&change.location).map_or("changed", String::as_str).to_owned();
     }
     changes.extend(files(old, new));
     changes.extend(contents::changes(old, new));
@@ -94,10 +94,10 @@ fn as_list(value: &Value) -> &[Value] {
 }
 
 /// The keys in which two documents differ.
-pub(super) fn places(old: &Table, new: &Table) -> Vec<String> {
+pub(super) fn locations(old: &Table, new: &Table) -> Vec<String> {
     let mut changes = Vec::new();
     tables(old, new, "", "", &mut changes);
-    changes.into_iter().map(|change| change.place).collect()
+    changes.into_iter().map(|change| change.location).collect()
 }
 
 /// Differences that the documents do not show: prefix tables, sounds, credentials, and the users of
@@ -105,7 +105,7 @@ pub(super) fn places(old: &Table, new: &Table) -> Vec<String> {
 fn files(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Vec::new();
     let change =
-        |place: String| Change { place, what: "content changed".to_owned(), restart: false };
+        |location: String| Change { location, what: "content changed".to_owned(), restart: false };
     // Many routes may share one large table.
     let mut differs = HashMap::new();
     for (before, route) in continued_routes(old, new) {
@@ -130,11 +130,11 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
     }
     if old.lookup != new.lookup {
         let radius = matches!(&new.lookup, Some(LookupConfig::Radius(_)));
-        let (place, what) = match radius {
+        let (location, what) = match radius {
             true => ("registrar radius".to_owned(), "other servers or secrets".to_owned()),
             false => ("registrar sql".to_owned(), "another database or query".to_owned()),
         };
-        changes.push(Change { place, what, restart: true });
+        changes.push(Change { location, what, restart: true });
     }
     let trunks = by_name(&old.routing.trunks, |trunk| &trunk.name);
     for trunk in &new.routing.trunks {
@@ -181,14 +181,14 @@ pub(super) fn plain(value: &DeValue<'_>) -> Value {
     }
 }
 
-/// Compares two tables. `path` is the dotted key path for `machine.rs`, `place` the same path in
+/// Compares two tables. `path` is the dotted key path for `machine.rs`, `location` the same path in
 /// words.
-fn tables(old: &Table, new: &Table, path: &str, place: &str, changes: &mut Vec<Change>) {
+fn tables(old: &Table, new: &Table, path: &str, location: &str, changes: &mut Vec<Change>) {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for key in keys {
         let path = machine::below(path, key);
-        let place = if place.is_empty() { key.clone() } else { format!("{place} {key}") };
-        values(old.get(key), new.get(key), &path, &place, changes);
+        let location = if location.is_empty() { key.clone() } else { format!("{location} {key}") };
+        values(old.get(key), new.get(key), &path, &location, changes);
     }
 }
 
@@ -196,15 +196,15 @@ fn values(
     old: Option<&Value>,
     new: Option<&Value>,
     path: &str,
-    place: &str,
+    location: &str,
     changes: &mut Vec<Change>,
 ) {
     let what = match (old, new) {
         (a, b) if a == b || is_list_of(a, b) || is_list_of(b, a) => return,
         (Some(Value::Table(a)), Some(Value::Table(b))) => {
-            return tables(a, b, path, place, changes);
+            return tables(a, b, path, location, changes);
         }
-        (a, b) if is_items(a) && is_items(b) => return items(a, b, path, place, changes),
+        (a, b) if is_items(a) && is_items(b) => return items(a, b, path, location, changes),
         (None, Some(Value::Table(_))) => "added".to_owned(),
         (Some(Value::Table(_)), None) => "removed".to_owned(),
         (None, Some(b)) => format!("set to {b}"),
@@ -216,7 +216,7 @@ fn values(
     let mut inner = old.or(new).and_then(Value::as_table).into_iter().flat_map(Table::keys);
     let restart = machine::needs_restart(path)
         || inner.any(|key| machine::needs_restart(&machine::below(path, key)));
-    changes.push(Change { place: place.to_owned(), what, restart });
+    changes.push(Change { location: location.to_owned(), what, restart });
 }
 
 /// Whether `list` holds just the value `one`: the file may have either form.
@@ -238,23 +238,23 @@ fn items(
     old: Option<&Value>,
     new: Option<&Value>,
     path: &str,
-    place: &str,
+    location: &str,
     changes: &mut Vec<Change>,
 ) {
     let (old, new) = (named(old, path), named(new, path));
     let origins = origins::of(&old, &new);
     let kept: BTreeSet<usize> = origins.iter().flatten().copied().collect();
     for (_, item) in old.iter().enumerate().filter(|(index, _)| !kept.contains(index)) {
-        values(Some(item.table), None, path, &format!("{place} {}", item.label), changes);
+        values(Some(item.table), None, path, &format!("{location} {}", item.label), changes);
     }
     for (item, origin) in new.iter().zip(&origins) {
         let before = origin.and_then(|index| old.get(index)).map(|before| before.table);
-        values(before, Some(item.table), path, &format!("{place} {}", item.label), changes);
+        values(before, Some(item.table), path, &format!("{location} {}", item.label), changes);
     }
     // The first route, rule, limit or account that fits decides. Interfaces are sorted by name.
     if path != "interface" && !origins.iter().flatten().is_sorted() {
         let what = "order changed".to_owned();
-        changes.push(Change { place: place.to_owned(), what, restart: false });
+        changes.push(Change { location: location.to_owned(), what, restart: false });
     }
 }
 

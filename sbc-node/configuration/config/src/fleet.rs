@@ -426,7 +426,7 @@ fn link_trunk(
     }
 }
 
-/// Only the cell of a trunk registers there, or binds to its message centre.
+/// Only the cell of a trunk registers there, or binds to its SMSC.
 fn leave_to_home(fleet: &Fleet, config: &mut Config) {
     let mut sources = Vec::new();
     for trunk in &mut config.routing.trunks {
@@ -442,9 +442,9 @@ fn leave_to_home(fleet: &Fleet, config: &mut Config) {
         sources.extend(trunk.effective_sources().into_iter().map(|it| (trunk.interface, it)));
         if is_elsewhere {
             trunk.register.clear();
-            let before = config.interconnect.centres.len();
-            config.interconnect.centres.retain(|centre| *centre.trunk != *trunk.name);
-            trunk.enabled &= config.interconnect.centres.len() == before;
+            let before = config.interconnect.smscs.len();
+            config.interconnect.smscs.retain(|smsc| *smsc.trunk != *trunk.name);
+            trunk.enabled &= config.interconnect.smscs.len() == before;
             let before = config.xmpp.len();
             config.xmpp.retain(|gateway| *gateway.trunk != *trunk.name);
             trunk.enabled &= config.xmpp.len() == before;

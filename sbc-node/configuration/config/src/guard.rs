@@ -22,7 +22,7 @@ use toml::Spanned;
 use super::convert::Context;
 use super::directory::Directory;
 use super::interface::InterfaceParts;
-use super::{BanList, BanSetConfig, Origin, place, raw};
+use super::{BanList, BanSetConfig, Origin, raw, variables};
 
 /// A trunk's source with a shorter prefix is not trusted: it would exempt half the world.
 const EXEMPT_V4: u8 = 16;
@@ -552,7 +552,7 @@ fn cutting_off(file: &raw::File, bans: &[Cidr], trusted: &[Cidr]) -> Option<(Cid
         return None;
     }
     let listen = file.cluster.as_ref()?.get_ref().listen.as_ref()?.get_ref().ip();
-    let own = if listen.is_unspecified() { place::own_addresses() } else { vec![listen] };
+    let own = if listen.is_unspecified() { variables::own_addresses() } else { vec![listen] };
     // The guard refuses a ban that overlaps a trusted network.
     let trusted = Networks::new(trusted.to_vec());
     bans.iter().find_map(|ban| {

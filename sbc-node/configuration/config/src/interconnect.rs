@@ -21,7 +21,7 @@ const PEERS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InterconnectConfig {
     pub prepaid: Option<PrepaidConfig>,
-    pub centres: Vec<CentreConfig>,
+    pub smscs: Vec<SmscConfig>,
     pub msrp: Option<MsrpConfig>,
 }
 
@@ -35,7 +35,7 @@ pub struct PrepaidConfig {
     pub text_rating_group: Option<u32>,
 }
 
-/// The fate of prepaid calls while the charging system does not answer (RFC 4006 §5.7).
+/// The handling of prepaid calls while the charging system does not answer (RFC 4006 §5.7).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
@@ -44,9 +44,9 @@ pub enum OnFailure {
     Continue,
 }
 
-/// The message centre of a trunk.
+/// The SMSC of a trunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CentreConfig {
+pub struct SmscConfig {
     pub trunk: Arc<str>,
     /// The address by which the core knows the gateway.
     pub peer: SocketAddr,
@@ -69,10 +69,10 @@ pub struct CentreConfig {
     pub max_per_day: Option<u32>,
 }
 
-impl CentreConfig {
-    /// A centre with an empty account, and the default of each key.
-    pub fn new(trunk: &str, server: (String, u16)) -> CentreConfig {
-        CentreConfig {
+impl SmscConfig {
+    /// An SMSC with an empty account, and the default of each key.
+    pub fn new(trunk: &str, server: (String, u16)) -> SmscConfig {
+        SmscConfig {
             trunk: trunk.into(),
             peer: internal::peer_of(trunk),
             server,
@@ -105,7 +105,7 @@ pub enum BindMode {
     Transmitter,
 }
 
-/// The meaning of `data_coding` 0, which SMPP 3.4 §5.2.19 leaves to the centre.
+/// The meaning of `data_coding` 0, which SMPP 3.4 §5.2.19 leaves to the SMSC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Alphabet {
@@ -115,7 +115,7 @@ pub enum Alphabet {
     Ascii,
 }
 
-/// The TON and the NPI that a centre demands of a number; `None` follows from its form.
+/// The TON and the NPI that an SMSC demands of a number; `None` follows from its form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NumberType {
     pub ton: Option<u8>,
@@ -263,12 +263,12 @@ pub(super) struct Msrp {
 }
 
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> InterconnectConfig {
-    let mut centres = Vec::new();
+    let mut smscs = Vec::new();
     for trunk in file.trunk.iter().map(Spanned::get_ref) {
         if trunk.prepaid && file.prepaid.is_none() {
             cx.dependent(trunk.name.span(), "a prepaid trunk needs the section [prepaid]");
         }
-        centres.extend(trunk.smpp.as_ref().map(|smpp| centre(cx, file, trunk, smpp)));
+        smscs.extend(trunk.smpp.as_ref().map(|smpp| smsc(cx, file, trunk, smpp)));
     }
     let prepaid = file.prepaid.as_ref().map(Spanned::get_ref).map(|raw| {
         let quota = cx.span(raw.quota.as_ref(), Duration::from_secs(60));
@@ -288,7 +288,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> InterconnectCon
             max_calls: cx.bounded(raw.get_ref().max_calls.as_ref(), 1_000, 1..=100_000),
         }
     });
-    InterconnectConfig { prepaid, centres, msrp }
+    InterconnectConfig { prepaid, smscs, msrp }
 }
 
 /// `role` distinguishes the node's two clients, because a peer accepts each name only once.
@@ -359,12 +359,12 @@ pub(super) fn server(cx: &mut Context<'_>, text: &Spanned<String>) -> (String, u
     })
 }
 
-fn centre(
+fn smsc(
     cx: &mut Context<'_>,
     file: &raw::File,
     trunk: &raw::Trunk,
     smpp: &Spanned<Smpp>,
-) -> CentreConfig {
+) -> SmscConfig {
     cx.needs_full_build(smpp.span(), "gateway to SMS");
     if cx.document(&smpp.span()) == Document::Provisioned {
         cx.problem(smpp.span(), "a provisioned trunk can only have the smpp of its class");
@@ -392,10 +392,10 @@ fn centre(
             cx.problem(key.span(), format!("the duration is more than {max_hours}h"));
         }
     }
-    let usual = CentreConfig::new(trunk.name.get_ref(), server(cx, &raw.server));
+    let usual = SmscConfig::new(trunk.name.get_ref(), server(cx, &raw.server));
     let rate = raw.rate.as_ref().map(|it| cx.bounded(Some(it), 1.0, 0.01..=10_000.0));
     let spacing = rate.and_then(|rate| Duration::try_from_secs_f64(1.0 / rate).ok());
-    CentreConfig {
+    SmscConfig {
         has_tls: raw.tls,
         ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
         system_id: raw.system_id.get_ref().clone(),

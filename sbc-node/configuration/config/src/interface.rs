@@ -209,8 +209,9 @@ fn media_addresses(
     if locals.is_empty() {
         for listen in &raw.listen {
             let ip = listen.get_ref().local.ip();
-            let place = (ip.is_ipv4(), group_of(ip));
-            let is_new = locals.iter().all(|(l, _)| (l.is_ipv4(), group_of(*l)) != place);
+            let family_and_group = (ip.is_ipv4(), group_of(ip));
+            let is_new =
+                locals.iter().all(|(l, _)| (l.is_ipv4(), group_of(*l)) != family_and_group);
             if !ip.is_unspecified() && is_new {
                 locals.push((ip, media.span()));
             }

@@ -50,17 +50,17 @@ pub(super) fn name_clash(file: &raw::File, index: usize) -> Option<(Range<usize>
     Some((trunk.name.span(), message))
 }
 
-/// The bots, centres and slots as operators see them.
+/// The bots, SMSCs and slots as operators see them.
 pub(super) fn names(config: &Config) -> PeerNames {
     let mut names = PeerNames::default();
     for bot in &config.bots {
         let server = sbc_base::redact::url(&bot.url);
         names.add(InternalPeer { server, ..InternalPeer::new(PeerKind::Bot, &bot.trunk) });
     }
-    for centre in &config.interconnect.centres {
-        let (host, port) = &centre.server;
+    for smsc in &config.interconnect.smscs {
+        let (host, port) = &smsc.server;
         let server = format!("{host}:{port}");
-        let peer = InternalPeer { server, ..InternalPeer::new(PeerKind::Centre, &centre.trunk) };
+        let peer = InternalPeer { server, ..InternalPeer::new(PeerKind::Smsc, &smsc.trunk) };
         names.add(peer);
     }
     for gateway in &config.xmpp {

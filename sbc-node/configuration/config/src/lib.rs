@@ -39,7 +39,6 @@ mod machine;
 mod mentioned;
 mod overlap;
 mod parse;
-mod place;
 mod platform;
 pub mod portal;
 mod prefixes;
@@ -80,6 +79,7 @@ mod trunk_keys;
 mod turn;
 mod users;
 mod value;
+mod variables;
 mod xcap;
 pub mod xmpp;
 
@@ -201,7 +201,7 @@ pub struct Config {
     pub xcap: Option<XcapConfig>,
     /// `None` if the node keeps no history.
     pub history: Option<HistoryConfig>,
-    /// The fate of the files of recordings; `None` without their directory.
+    /// The handling of the files of recordings; `None` without their directory.
     pub recordings: Option<sbc_recordings::RecordingsConfig>,
     /// `None` for a node on its own.
     pub cluster: Option<ClusterConfig>,
@@ -220,11 +220,11 @@ pub struct Config {
     empty_prefixes: Vec<String>,
     /// Names and own addresses, for the warnings of `check`.
     pub mentioned: Mentioned,
-    /// The place of each route, without a message.
+    /// The location of each route, without a message.
     route_lines: Vec<Problem>,
     unlisted_users: queues::UnlistedUsers,
     unrouted_agents: queues::UnroutedAgents,
-    /// The names that views show in place of the addresses of bots, centres and queues.
+    /// The names that views show in place of the addresses of bots, SMSCs and queues.
     pub peer_names: Arc<sbc_record::peers::PeerNames>,
 }
 
@@ -372,7 +372,7 @@ impl Config {
         self.cluster.as_ref().is_some_and(|c| c.failover == FailoverMode::Address)
     }
 
-    /// The place of a small file that outlasts a restart; `None` on a node that stores nothing.
+    /// The location of a small file that outlasts a restart; `None` on a node that stores nothing.
     pub fn state_file(&self, name: &str) -> Option<PathBuf> {
         let directory = (self.history.as_ref().map(|history| history.directory.as_path()))
             .or_else(|| Some(self.cluster.as_ref()?.data.as_path()))
@@ -395,7 +395,7 @@ impl Config {
         if self.node.proxy_key_file.is_some() || self.cluster.is_some() || !self.has_proxy() {
             return self.node.proxy_key_file.clone();
         }
-        // The default must not move with other sections. A stop or a boot empties the usual place of the socket.
+        // The default must not move with other sections. A stop or a boot empties the usual location of the socket.
         let socket = &self.admin.socket;
         if socket.starts_with("/run") || socket.starts_with("/var/run") {
             return Some(Path::new("/var/lib/sbc").join(NAME));
@@ -404,8 +404,8 @@ impl Config {
     }
 
     /// The files and directories in which the node keeps its data.
-    pub fn data_places(&self) -> Vec<PathBuf> {
-        let places = [
+    pub fn data_paths(&self) -> Vec<PathBuf> {
+        let locations = [
             self.cluster.as_ref().map(|cluster| cluster.data.clone()),
             self.history.as_ref().map(|history| history.directory.clone()),
             self.cdr.as_ref().map(|cdr| cdr.file.clone()),
@@ -413,7 +413,7 @@ impl Config {
             self.acme.as_ref().and_then(|acme| acme.data.clone()),
             self.recordings.as_ref().map(|recordings| recordings.directory.clone()),
         ];
-        places.into_iter().flatten().collect()
+        locations.into_iter().flatten().collect()
     }
 }
 
@@ -528,7 +528,7 @@ pub fn has_cluster(path: &Path) -> bool {
 
 /// Whether a file needs the address of a network device that has none yet.
 pub fn awaits_device(path: &Path) -> bool {
-    read(path).is_ok_and(|text| place::awaits_device(&text))
+    read(path).is_ok_and(|text| variables::awaits_device(&text))
 }
 
 /// Checks a text as if it were a file in `base`.

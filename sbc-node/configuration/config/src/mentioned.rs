@@ -32,7 +32,7 @@ pub struct Mentioned {
     names: Vec<PeerName>,
     /// Each with the warning if this machine does not have it.
     addresses: Vec<(Problem, IpAddr)>,
-    /// The place of the first floating address, if no provider tells a cloud of its moves.
+    /// The location of the first floating address, if no provider tells a cloud of its moves.
     moved_by_arp: Option<Problem>,
     /// Warnings that depend on the file alone.
     pub(super) doubts: Vec<Problem>,
@@ -41,7 +41,7 @@ pub struct Mentioned {
 /// A peer that is given by its name.
 #[derive(Clone, Debug)]
 struct PeerName {
-    /// Its place, without a message.
+    /// Its location, without a message.
     at: Problem,
     key: Key,
     /// The warning if the name has a public address; see [`hidden`].

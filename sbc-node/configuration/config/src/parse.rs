@@ -225,7 +225,7 @@ fn table_has(table: &DeTable<'_>, span: &Range<usize>, key: &str) -> Option<bool
     })
 }
 
-/// Every text of the document after its variables are filled in, with its place.
+/// Every text of the document after its variables are filled in, with its location.
 pub(super) fn texts<'t>(table: &'t DeTable<'_>, seen: &mut dyn FnMut(Range<usize>, &'t str)) {
     fn value<'t>(entry: &'t Spanned<DeValue<'_>>, seen: &mut dyn FnMut(Range<usize>, &'t str)) {
         match entry.get_ref() {
@@ -385,7 +385,7 @@ pub(super) fn expand(text: &str, fill: Fill<'_>) -> Result<String, String> {
 mod tests {
     use serde::Deserialize;
 
-    use super::super::{Surroundings, place};
+    use super::super::{Surroundings, variables};
     use super::*;
 
     #[derive(Deserialize, Debug, Default)]
@@ -419,7 +419,7 @@ mod tests {
         };
         let base = std::path::Path::new(".");
         let around = Surroundings { base, env: &env, hostname: "node", cores: 1, interfaces: &[] };
-        let fill = |name: &str| place::value(name, &around);
+        let fill = |name: &str| variables::value(name, &around);
         let mut document = match document(text, &lines) {
             Ok(document) => document,
             Err(problems) => return problems.iter().map(ToString::to_string).collect(),

@@ -15,8 +15,8 @@ use crate::conceal::conceal;
 use crate::convert::name_fault;
 use crate::documents::{with_secrets, without_secrets};
 use crate::parse::{self, Lines, Unfit};
-use crate::place::has_reference;
 use crate::schema::form::{Form, items};
+use crate::variables::has_reference;
 use crate::{Document, Problem, diff, raw};
 
 /// The longest text of one trunk or group.

@@ -30,7 +30,7 @@ pub(crate) enum Finding {
     Complete,
 }
 
-/// A [`Finding`] with its place in the document. The box keeps the code for each key small.
+/// A [`Finding`] with its location in the document. The box keeps the code for each key small.
 #[derive(Debug)]
 pub(crate) struct ReadError(Box<(Finding, Option<Range<usize>>)>);
 
@@ -43,7 +43,7 @@ impl ReadError {
         self.0.1.clone()
     }
 
-    /// Gives the error this place, unless it has a closer one.
+    /// Gives the error this location, unless it has a closer one.
     fn within(mut self, span: Option<Range<usize>>) -> ReadError {
         self.0.1 = self.span().or(span);
         self
@@ -108,7 +108,7 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Gives an error the place of this value.
+    /// Gives an error the location of this value.
     fn placed<T>(self, result: Result<T, ReadError>) -> Result<T, ReadError> {
         match result {
             Err(error) => Err(error.within(self.span())),
@@ -319,7 +319,7 @@ impl<'de> Entries<'de> {
         Entries { rest: entries.into_iter(), current: None }
     }
 
-    /// The value of the key that was read last, and the place of its errors.
+    /// The value of the key that was read last, and the location of its errors.
     fn value(&self) -> (Reader<'de>, Option<Range<usize>>) {
         let entry = self.current.as_ref().expect("serde reads a key before its value");
         (entry.value, entry.key_span.as_ref().and(entry.value.span()))

@@ -106,7 +106,7 @@ pub(super) fn directory(cx: &Context<'_>, file: &raw::File) -> Option<PathBuf> {
     file.recording.directory.as_ref().map(|directory| cx.path(directory))
 }
 
-/// The fate of the relay's files.
+/// The handling of the relay's files.
 pub(super) fn files(cx: &mut Context<'_>, file: &raw::File) -> Option<RecordingsConfig> {
     let raw = &file.recording;
     let limits = [raw.days.as_ref().map(Spanned::span), raw.max_bytes.as_ref().map(Spanned::span)];

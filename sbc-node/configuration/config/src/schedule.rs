@@ -36,7 +36,7 @@ pub(super) fn day(text: &str) -> Result<u8, String> {
     const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
     let name = text.to_ascii_lowercase();
     match DAYS.iter().position(|known| name.get(..3) == Some(known)) {
-        Some(place) => Ok(1 << place),
+        Some(index) => Ok(1 << index),
         None => Err(format!("\"{name}\" is not a day such as \"mon\"")),
     }
 }

@@ -6,7 +6,7 @@
 //! those of `docs/reference/configuration.md`, which `make docs` writes from the doc comments of
 //! the raw form.
 //!
-//! `schemars` would need an attribute with the type on each field that keeps its place in the file,
+//! `schemars` would need an attribute with the type on each field that keeps its location in the file,
 //! because it does not know `toml::Spanned`.
 
 pub(crate) mod form;
@@ -221,8 +221,9 @@ mod tests {
         for (keyword, rule) in schema.as_object().expect("a schema") {
             let fits = match keyword.as_str() {
                 "$ref" => {
-                    let place = rule.as_str().and_then(|r| r.strip_prefix('#')).expect("a place");
-                    let problem = all(root.pointer(place).expect("a table"), value);
+                    let location =
+                        rule.as_str().and_then(|r| r.strip_prefix('#')).expect("a place");
+                    let problem = all(root.pointer(location).expect("a table"), value);
                     if problem.is_some() {
                         return problem;
                     }

@@ -189,8 +189,8 @@ pub(super) fn convert(
             name.clone_from(given.get_ref());
         }
         if rules.iter().any(|rule| *rule.name == *name) {
-            let place = raw.name.as_ref().map_or(raw.then.span(), Spanned::span);
-            cx.problem(place, format!("there are two screening rules \"{name}\""));
+            let location = raw.name.as_ref().map_or(raw.then.span(), Spanned::span);
+            cx.problem(location, format!("there are two screening rules \"{name}\""));
         }
         let rule = ScreenRule {
             name: name.into(),

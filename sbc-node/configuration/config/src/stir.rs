@@ -136,10 +136,11 @@ fn customer_keys(
             source.iter().map(|name| name.get_ref().as_str().into()).collect();
         let tenants: Vec<Box<str>> =
             tenant.iter().map(|name| name.get_ref().to_ascii_lowercase().into()).collect();
-        for (kind, names, places) in [("source", &sources, source), ("tenant", &tenants, tenant)] {
-            for (name, place) in names.iter().zip(places) {
+        for (kind, names, locations) in [("source", &sources, source), ("tenant", &tenants, tenant)]
+        {
+            for (name, location) in names.iter().zip(locations) {
                 if !taken.insert((kind, name.clone())) {
-                    cx.problem(place.span(), format!("{kind} \"{name}\" has a signer already"));
+                    cx.problem(location.span(), format!("{kind} \"{name}\" has a signer already"));
                 }
             }
         }

@@ -490,9 +490,9 @@ impl Template {
         let mut out = String::with_capacity(self.text.len());
         let mut rest = self.text;
         let first = |rest: &str| {
-            let places =
+            let locations =
                 values.iter().filter_map(|(from, to)| Some((rest.find(from)?, *from, to.as_ref())));
-            places.min_by_key(|(at, ..)| *at)
+            locations.min_by_key(|(at, ..)| *at)
         };
         while let Some((at, from, to)) = first(rest) {
             out.push_str(&rest[..at]);

@@ -445,15 +445,16 @@ pub fn put(path: &Path, rows: &[Row]) -> Result<usize, EditError> {
     let mut added = 0;
     rewrite(path, true, |text| {
         let mut lines: Vec<String> = as_lines(text)?.lines().map(str::to_owned).collect();
-        let mut places = HashMap::new();
-        for (place, line) in lines.iter().enumerate() {
+        let mut positions = HashMap::new();
+        for (position, line) in lines.iter().enumerate() {
             let key = key_of(line).map(|(name, realm)| (name.to_owned(), realm.to_owned()));
-            places.extend(key.map(|key| (key, place)));
+            positions.extend(key.map(|key| (key, position)));
         }
         for row in rows {
             row.check().map_err(EditError::Bad)?;
-            let place = *places.entry((row.name.clone(), row.realm.clone())).or_insert(lines.len());
-            match lines.get_mut(place) {
+            let position =
+                *positions.entry((row.name.clone(), row.realm.clone())).or_insert(lines.len());
+            match lines.get_mut(position) {
                 Some(line) => *line = row.line(),
                 None => {
                     lines.push(row.line());

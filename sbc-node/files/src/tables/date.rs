@@ -97,8 +97,8 @@ fn four(text: &str) -> Option<&str> {
 /// The number of a month from its English name, or from an abbreviation of at least three letters.
 fn month_named(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
-    let place = MONTHS.iter().position(|month| text.len() >= 3 && month.starts_with(&text))?;
-    u64::try_from(place + 1).ok()
+    let position = MONTHS.iter().position(|month| text.len() >= 3 && month.starts_with(&text))?;
+    u64::try_from(position + 1).ok()
 }
 
 /// The second of the day at which a time of day begins, and that at which it is over.

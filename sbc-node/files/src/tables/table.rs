@@ -34,7 +34,7 @@ pub struct Table<'t> {
     reader: csv::Reader<&'t [u8]>,
     record: StringRecord,
     /// The position of each column, once a header has named them.
-    places: Option<Vec<Option<usize>>>,
+    positions: Option<Vec<Option<usize>>>,
     /// The header that has named them.
     names: StringRecord,
     /// The names that win if a header has several for one column.
@@ -52,26 +52,28 @@ pub struct Row<'r> {
     pub line: usize,
     record: &'r StringRecord,
     names: &'r StringRecord,
-    places: Option<&'r [Option<usize>]>,
+    positions: Option<&'r [Option<usize>]>,
     columns: usize,
 }
 
 impl Row<'_> {
     /// The cell of a column; empty where there is none.
     pub fn get(&self, column: usize) -> &str {
-        let place =
-            self.places.map_or(Some(column), |places| places.get(column).copied().flatten());
-        trim(place.and_then(|place| self.record.get(place)).unwrap_or(""))
+        let position = self
+            .positions
+            .map_or(Some(column), |positions| positions.get(column).copied().flatten());
+        trim(position.and_then(|position| self.record.get(position)).unwrap_or(""))
     }
 
     /// Whether a header named the columns.
     pub fn has_header(&self) -> bool {
-        self.places.is_some()
+        self.positions.is_some()
     }
 
     /// The names of the header's columns that are not used.
     pub fn unused(&self) -> impl Iterator<Item = &str> {
-        let used = |at: usize| self.places.is_some_and(|places| places.contains(&Some(at)));
+        let used =
+            |at: usize| self.positions.is_some_and(|positions| positions.contains(&Some(at)));
         (0..).zip(self.names).filter(move |(at, _)| !used(*at)).map(|(_, name)| trim(name))
     }
 
@@ -83,8 +85,8 @@ impl Row<'_> {
 
     /// The cells that are not empty and belong to no column of the form, with their positions.
     pub fn unread(&self) -> impl Iterator<Item = (usize, &str)> {
-        let is_read = |at: usize| match self.places {
-            Some(places) => places.contains(&Some(at)),
+        let is_read = |at: usize| match self.positions {
+            Some(positions) => positions.contains(&Some(at)),
             None => at < self.columns,
         };
         let cells = self.record.iter().map(trim).enumerate();
@@ -98,7 +100,7 @@ impl Row<'_> {
 
     /// Whether the row has more than the known columns and no header says what they are.
     pub fn has_unnamed(&self) -> bool {
-        self.places.is_none() && self.unread().next().is_some()
+        self.positions.is_none() && self.unread().next().is_some()
     }
 }
 
@@ -132,7 +134,7 @@ impl<'t> Table<'t> {
             form,
             reader: reader(&text.text, separator),
             record: StringRecord::new(),
-            places: None,
+            positions: None,
             names: StringRecord::new(),
             preferred: &[],
             doubtful: Vec::new(),
@@ -160,7 +162,7 @@ impl<'t> Table<'t> {
             if self.over || !self.reader.read_record(&mut self.record).ok()? {
                 return None;
             }
-            let (line, raw) = self.place();
+            let (line, raw) = self.position();
             if raw.contains('\n') && raw.bytes().filter(|b| *b == b'"').count() % 2 == 1 {
                 self.over = true;
                 let message = "a quotation mark is opened here and never closed".to_owned();
@@ -173,14 +175,14 @@ impl<'t> Table<'t> {
                 }
                 continue;
             }
-            if let Some(places) = header(&self.record, self.form)
-                && (places.is_some() || !self.begun || !self.begins_entry())
+            if let Some(positions) = header(&self.record, self.form)
+                && (positions.is_some() || !self.begun || !self.begins_entry())
             {
                 if self.begun && self.record != self.names {
                     self.doubt(line);
                 }
-                if places.is_some() || !self.begun {
-                    self.places = places.map(|places| self.with_preferred(places));
+                if positions.is_some() || !self.begun {
+                    self.positions = positions.map(|positions| self.with_preferred(positions));
                     self.names = self.record.clone();
                 }
                 self.begun = true;
@@ -196,10 +198,10 @@ impl<'t> Table<'t> {
             if let Some(message) = self.unreadable() {
                 return Some(Err(Fault { line, message }));
             }
-            let places = self.places.as_deref();
+            let positions = self.positions.as_deref();
             let columns = self.form.columns.len();
             let (record, names) = (&self.record, &self.names);
-            return Some(Ok(Row { line, record, names, places, columns }));
+            return Some(Ok(Row { line, record, names, positions, columns }));
         }
     }
 
@@ -210,21 +212,21 @@ impl<'t> Table<'t> {
     }
 
     /// Moves each column to the cell of the header that has a preferred name for it.
-    fn with_preferred(&self, mut places: Vec<Option<usize>>) -> Vec<Option<usize>> {
+    fn with_preferred(&self, mut positions: Vec<Option<usize>>) -> Vec<Option<usize>> {
         let names: Vec<String> =
             self.record.iter().map(|cell| plain_name(&trim(cell).to_lowercase())).collect();
-        for (place, column) in places.iter_mut().zip(self.form.columns) {
+        for (position, column) in positions.iter_mut().zip(self.form.columns) {
             let wins = |name: &str| self.preferred.contains(&name) && column.contains(&name);
-            *place = names.iter().position(|name| wins(name)).or(*place);
+            *position = names.iter().position(|name| wins(name)).or(*position);
         }
-        places
+        positions
     }
 
     /// Whether the form's first column comes later in the file and has an entry. A `#` at the
     /// beginning of the row may then be part of a note or a password.
     fn has_later_key(&self) -> bool {
-        let place = self.places.as_ref().and_then(|places| *places.first()?);
-        let key = place.filter(|at| *at > 0).and_then(|at| self.record.get(at)).map(trim);
+        let position = self.positions.as_ref().and_then(|positions| *positions.first()?);
+        let key = position.filter(|at| *at > 0).and_then(|at| self.record.get(at)).map(trim);
         key.is_some_and(|key| !key.is_empty() && (self.form.is_entry)(key))
     }
 
@@ -234,7 +236,7 @@ impl<'t> Table<'t> {
     }
 
     /// The line that the record begins on, and its text.
-    fn place(&self) -> (usize, &'t str) {
+    fn position(&self) -> (usize, &'t str) {
         let begin = self.record.position().map_or(0, csv::Position::byte);
         let line = self.record.position().map_or(0, csv::Position::line);
         let at = |byte| usize::try_from(byte).unwrap_or(usize::MAX);
@@ -251,7 +253,7 @@ impl<'t> Table<'t> {
             line: 0,
             record: &self.record,
             names: &self.names,
-            places: self.places.as_deref(),
+            positions: self.positions.as_deref(),
             columns: self.form.columns.len(),
         };
         self.form.columns.iter().enumerate().find_map(|(column, names)| {
@@ -352,15 +354,16 @@ fn header(record: &StringRecord, form: &Form) -> Option<Option<Vec<Option<usize>
     let is = |name: &String, column: &[&str]| {
         column.contains(&name.as_str()) || column.contains(&plain_name(name).as_str())
     };
-    let place = |column: &[&str]| names.iter().position(|name| is(name, column));
-    let first = place(form.columns.first()?)?;
-    let places: Vec<Option<usize>> = form.columns.iter().map(|column| place(column)).collect();
-    let named = places.iter().flatten().count();
-    if places.iter().take(form.needs).any(Option::is_none) {
+    let position = |column: &[&str]| names.iter().position(|name| is(name, column));
+    let first = position(form.columns.first()?)?;
+    let positions: Vec<Option<usize>> =
+        form.columns.iter().map(|column| position(column)).collect();
+    let named = positions.iter().flatten().count();
+    if positions.iter().take(form.needs).any(Option::is_none) {
         return None;
     }
     if named >= 2 || form.columns.len() == 1 {
-        return Some(Some(places));
+        return Some(Some(positions));
     }
     (first == 0 && !names.iter().any(|name| name.contains('='))).then_some(None)
 }
@@ -433,12 +436,13 @@ mod tests {
     #[test]
     fn a_header_may_name_currencies_and_must_name_what_counts() {
         let rates = Form { columns: &[&["code"], &["rate"]], is_entry: |_| false, needs: 2 };
-        let places = |names: &[&str]| header(&StringRecord::from(names.to_vec()), &rates).flatten();
+        let positions =
+            |names: &[&str]| header(&StringRecord::from(names.to_vec()), &rates).flatten();
         for rate in ["Rate", "Rate (EUR)", "USD Rate", "rate [€/min]", "Rate\nGBP"] {
-            assert_eq!(places(&["Zone", rate, "Code"]), Some(vec![Some(2), Some(1)]), "{rate}");
+            assert_eq!(positions(&["Zone", rate, "Code"]), Some(vec![Some(2), Some(1)]), "{rate}");
         }
         for rate in ["Rate (ct)", "Interval", ""] {
-            assert_eq!(places(&["Code", rate, "x"]), None, "{rate}");
+            assert_eq!(positions(&["Code", rate, "x"]), None, "{rate}");
         }
     }
 

@@ -156,7 +156,7 @@ fn verdict(entrance: Entrance, context: &Context, request: &UntypedRequest<'_>) 
     };
     let refusal =
         refusal.map(Status::permission_denied).or_else(|| refusal_of_witness(context, name));
-    // Nodes copy data to each other, and pass on questions that are audited where they were put.
+    // Nodes copy data to each other, and pass on queries that are audited where they were made.
     let is_routine = node.is_some() && refusal.is_none() && !metadata.contains_key(ROLE_KEY);
     let only_asks = refusal.is_none() && (request.only_asks)();
     let tenant = rights(metadata).and_then(|rights| rights.ok()?.tenant);

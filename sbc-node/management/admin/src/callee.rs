@@ -39,7 +39,7 @@ pub(crate) fn notes(
         return vec![callee];
     }
     let settings = config.settings_of(aor).unwrap_or_default();
-    let fate = if let Some(to) = &settings.always {
+    let handling = if let Some(to) = &settings.always {
         Some(format!("it forwards all calls to {to}"))
     } else if settings.do_not_disturb {
         Some("it is set to do not disturb".to_owned())
@@ -48,7 +48,7 @@ pub(crate) fn notes(
     } else {
         plan.group(aor).map(|group| format!("it rings {}", some_of(&group.members)))
     };
-    [callee].into_iter().chain(fate).collect()
+    [callee].into_iter().chain(handling).collect()
 }
 
 /// The address that the registrar finds for a number. `host` is empty if the caller names no domain.

@@ -224,19 +224,19 @@ async fn transfer_leader(
     if !handle.status().core.is_leader {
         return Err(Status::failed_precondition("this node is not the leader: ask the leader"));
     }
-    let heir = NodeId(request.node);
-    if handle.read(|tables| tables.is_witness(heir)) {
+    let successor = NodeId(request.node);
+    if handle.read(|tables| tables.is_witness(successor)) {
         return Err(Status::failed_precondition(format!(
-            "node {heir} is a witness: choose another"
+            "node {successor} is a witness: choose another"
         )));
     }
-    if !handle.status().core.voters.contains(&heir) {
-        return Err(Status::not_found(format!("node {heir} does not vote")));
+    if !handle.status().core.voters.contains(&successor) {
+        return Err(Status::not_found(format!("node {successor} does not vote")));
     }
-    handle.transfer_leader(heir);
-    match within_wait(|| handle.status().core.leader == Some(heir)).await {
+    handle.transfer_leader(successor);
+    match within_wait(|| handle.status().core.leader == Some(successor)).await {
         true => Ok(pb::ClusterDone {}),
-        false => Err(Status::unavailable(format!("node {heir} did not take over"))),
+        false => Err(Status::unavailable(format!("node {successor} did not take over"))),
     }
 }
 

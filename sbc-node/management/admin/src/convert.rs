@@ -105,7 +105,7 @@ fn side(stats: &SideStats) -> pb::StreamSide {
         lost: stats.lost,
         jitter_us: stats.jitter_us,
         ssrc: stats.ssrc,
-        way: stats.way.to_owned(),
+        way: stats.backend.to_owned(),
         encryption: stats.encryption.map_or_else(String::new, |e| e.to_string()),
         mos: stats.quality.map_or(0.0, |quality| quality.mean.value()),
         converted: stats.converted.map_or_else(String::new, |conversion| conversion.to_string()),

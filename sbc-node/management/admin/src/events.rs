@@ -165,7 +165,7 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
         ("dialled", Some(call.dialled.clone())),
         ("trunk-a", Some(call.a.leg.trunk.to_string())),
         ("trunk-b", b),
-        ("queue", call.queue.as_ref().map(|visit| visit.queue.to_string())),
+        ("queue", call.queue.as_ref().map(|entry| entry.queue.to_string())),
         ("user", call.user.clone()),
         ("called-user", call.called_user.clone()),
         ("withheld", call.is_withheld.then(|| "true".to_owned())),
@@ -181,7 +181,7 @@ fn fits(wanted: &pb::WatchEventsRequest, event: &LiveEvent) -> bool {
         && event.subject.contains(wanted.subject.as_str())
 }
 
-/// A detail without the placeholders of bots, centres and queues.
+/// A detail without the placeholders of bots, SMSCs and queues.
 fn detail(key: &str, value: &str) -> (String, String) {
     let value = match key {
         "trunk-b" => crate::peers::trunk(value),

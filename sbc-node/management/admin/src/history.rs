@@ -35,7 +35,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 const READ_TIME: Duration = Duration::from_millis(1_500);
 /// The largest reply of another node.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// Each linked call that a tenant sees costs a further question.
+/// Each linked call that a tenant sees costs a further query.
 const LINKED_MAX: usize = 8;
 
 /// Limits the queries that read this node's files concurrently. Further ones are refused.
@@ -57,7 +57,7 @@ service! {
 }
 
 /// The functions that answer one kind of query.
-struct Question<Q, R> {
+struct HistoryQuery<Q, R> {
     request: Q,
     /// Whether only this node's history is asked for.
     is_local: bool,
@@ -76,10 +76,10 @@ struct Question<Q, R> {
     coverage: fn(&mut R) -> &mut pb::Coverage,
 }
 
-/// The [`Question`] of a method that has the same name in the reader, the client and `merge`.
-macro_rules! question {
+/// The [`HistoryQuery`] of a method that has the same name in the reader, the client and `merge`.
+macro_rules! query {
     ($method:ident, $request:ident) => {
-        Question {
+        HistoryQuery {
             is_local: $request.local,
             tenant: None,
             needs_history: true,
@@ -97,7 +97,7 @@ macro_rules! question {
     };
 }
 
-impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, R> {
+impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> HistoryQuery<Q, R> {
     /// Fails only if the query is invalid, or no node answers it.
     async fn answer(self, context: &Arc<Context>) -> Result<R, Status> {
         if self.is_local {
@@ -144,7 +144,7 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
         let permit = permit.map_err(|_| Status::unavailable("has too many searches at once"))?;
         let reader = history.reader().for_tenant(self.tenant.clone().map(view_of));
         let (request, node) = (self.request.clone(), Arc::clone(context));
-        let Question { read, complete, coverage, .. } = *self;
+        let HistoryQuery { read, complete, coverage, .. } = *self;
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut reply = match read(&reader, &request, Instant::now() + READ_TIME) {
@@ -198,8 +198,8 @@ pub(crate) async fn search(
     context: Arc<Context>,
     request: pb::SearchCallsRequest,
 ) -> Result<pb::SearchCallsReply, Status> {
-    let question = Question { complete: add_ban, ..question!(search, request) };
-    let mut reply = question.answer(&context).await?;
+    let query = HistoryQuery { complete: add_ban, ..query!(search, request) };
+    let mut reply = query.answer(&context).await?;
     let names = peers::names(&context);
     reply.calls.iter_mut().for_each(|call| peers::name_past_call(&names, call));
     Ok(reply)
@@ -259,18 +259,18 @@ pub(crate) async fn stored_call(
     context: &Arc<Context>,
     request: pb::PastCallRequest,
 ) -> Result<pb::PastCallReply, Status> {
-    let question = |request: pb::PastCallRequest| Question {
+    let query = |request: pb::PastCallRequest| HistoryQuery {
         complete: add_unstored_ladder,
-        ..question!(call, request)
+        ..query!(call, request)
     };
-    let mut reply = question(request.clone()).answer(context).await?;
+    let mut reply = query(request.clone()).answer(context).await?;
     if request.local {
         return Ok(reply);
     }
     // A node that has only a part of the ladder does not know the Call-IDs of the legs.
     if let Some(summary) = reply.summary.as_ref().filter(|summary| summary.id != request.id) {
         let request = pb::PastCallRequest { id: summary.id.clone(), ..request };
-        reply = question(request).answer(context).await?;
+        reply = query(request).answer(context).await?;
     }
     // A node of an earlier release may have stored the ladder, with more secrets in it.
     for event in &mut reply.ladder {
@@ -326,7 +326,7 @@ async fn curves(
     context: Arc<Context>,
     request: pb::CurvesRequest,
 ) -> Result<pb::CurvesReply, Status> {
-    let mut reply = question!(curves, request).answer(&context).await?;
+    let mut reply = query!(curves, request).answer(&context).await?;
     // Earlier releases have counted the waiting room as a trunk.
     reply.points.retain(|point| point.trunk != WAITING_ROOM_TRUNK);
     Ok(reply)
@@ -336,7 +336,7 @@ async fn trunks(
     context: Arc<Context>,
     request: pb::TrunkSumsRequest,
 ) -> Result<pb::TrunkSumsReply, Status> {
-    let mut reply = question!(trunks, request).answer(&context).await?;
+    let mut reply = query!(trunks, request).answer(&context).await?;
     reply.trunks.retain(|sums| sums.trunk != WAITING_ROOM_TRUNK);
     let names = peers::names(&context);
     for sums in &mut reply.trunks {
@@ -350,8 +350,8 @@ async fn alarms(
     context: Arc<Context>,
     request: pb::AlarmsRequest,
 ) -> Result<pb::AlarmsReply, Status> {
-    let question = Question { others: members::others_and_witnesses, ..question!(alarms, request) };
-    Question { complete: add_own_alarms, needs_history: false, ..question }.answer(&context).await
+    let query = HistoryQuery { others: members::others_and_witnesses, ..query!(alarms, request) };
+    HistoryQuery { complete: add_own_alarms, needs_history: false, ..query }.answer(&context).await
 }
 
 /// The alarms in memory have their current text, and are shown even if no history is written.
@@ -370,21 +370,21 @@ async fn registrations(
     context: Arc<Context>,
     request: pb::PastEventsRequest,
 ) -> Result<pb::RegistrationChangesReply, Status> {
-    question!(registrations, request).answer(&context).await
+    query!(registrations, request).answer(&context).await
 }
 
 async fn audit(
     context: Arc<Context>,
     request: pb::PastEventsRequest,
 ) -> Result<pb::AuditReply, Status> {
-    question!(audit, request).answer(&context).await
+    query!(audit, request).answer(&context).await
 }
 
 pub(crate) async fn sample(
     context: Arc<Context>,
     request: pb::SampleCallsRequest,
 ) -> Result<pb::SampleCallsReply, Status> {
-    question!(sample, request).answer(&context).await
+    query!(sample, request).answer(&context).await
 }
 
 async fn copy(
@@ -411,8 +411,8 @@ async fn own_search(
     }
     let _slot = tenant.slot(Usage::History)?;
     let context = tenant.context();
-    let question = Question { tenant: Some(tenant), ..question!(search, request) };
-    let mut reply = question.answer(&context).await?;
+    let query = HistoryQuery { tenant: Some(tenant), ..query!(search, request) };
+    let mut reply = query.answer(&context).await?;
     reply.calls.iter_mut().for_each(without_finding);
     reply.coverage = without_causes(reply.coverage);
     Ok(reply)
@@ -445,7 +445,7 @@ async fn own_call(
     reply.ladder = tenant.ladder(&share, &Vec::from_iter(record.ends()), whole.ladder);
     for linked in whole.linked.into_iter().take(LINKED_MAX) {
         let request = pb::PastCallRequest { id: linked.id, local: request.local };
-        let Ok(found) = question!(call, request).answer(&tenant.context()).await else { continue };
+        let Ok(found) = query!(call, request).answer(&tenant.context()).await else { continue };
         reply
             .linked
             .extend(tenant.record(&found.record).and_then(|own| sbc_history::summary(&own)));
@@ -471,8 +471,8 @@ async fn own_registrations(
 ) -> Result<pb::RegistrationChangesReply, Status> {
     let _slot = tenant.slot(Usage::History)?;
     let context = tenant.context();
-    let question = Question { tenant: Some(tenant), ..question!(registrations, request) };
-    let mut reply = question.answer(&context).await?;
+    let query = HistoryQuery { tenant: Some(tenant), ..query!(registrations, request) };
+    let mut reply = query.answer(&context).await?;
     reply.coverage = without_causes(reply.coverage);
     Ok(reply)
 }

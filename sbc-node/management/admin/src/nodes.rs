@@ -101,7 +101,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         config_path: running.path.display().to_string(),
         alarms: alarms.collect(),
         routing_warnings: context.route_check.warnings(),
-        kernel_way: kernel.way.to_owned(),
+        kernel_way: kernel.backend.to_owned(),
         kernel_reason: match kernel.obstacle {
             Some(obstacle) => {
                 format!("{}; some streams stay in userspace, because {obstacle}", kernel.reason)
@@ -112,7 +112,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         kernel_standby_flows: kernel.standby,
         kernel_devices: kernel.devices,
         own_media_sockets: context.anchor.own_sockets().unwrap_or_default().to_owned(),
-        userspace_way: userspace.way.to_owned(),
+        userspace_way: userspace.backend.to_owned(),
         userspace_reason: userspace.reason,
         load: Some(context.monitor.load()),
         config_version: running.sources.version(),

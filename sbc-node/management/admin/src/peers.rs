@@ -1,4 +1,4 @@
-//! Gives the replies of the API the names of bots, centres and queues in place of their placeholders.
+//! Gives the replies of the API the names of bots, SMSCs and queues in place of their placeholders.
 
 use std::sync::Arc;
 
@@ -30,20 +30,20 @@ pub(crate) fn text(text: &str) -> String {
 
 /// The queue of a call in progress.
 pub(crate) fn stay(names: &PeerNames, call: &CallSummary, now_ms: u64) -> Option<pb::QueueStay> {
-    let visit = call.queue.as_ref()?;
-    let is_slot = names.room(&visit.queue).kind == PeerKind::Slot;
-    let is_offer = visit.outcome == QueueOutcome::Offer;
+    let entry = call.queue.as_ref()?;
+    let is_slot = names.room(&entry.queue).kind == PeerKind::Slot;
+    let is_offer = entry.outcome == QueueOutcome::Offer;
     let outcome = match is_slot {
-        _ if is_offer => visit.outcome.as_str(),
+        _ if is_offer => entry.outcome.as_str(),
         true => "parked",
         false => "waiting",
     };
     Some(pb::QueueStay {
-        name: visit.queue.to_string(),
+        name: entry.queue.to_string(),
         is_slot,
         outcome: outcome.to_owned(),
         wait_ms: call.answered_ms.filter(|_| !is_offer).map(|at| now_ms.saturating_sub(at)),
-        agent: visit.agent.as_deref().unwrap_or_default().to_owned(),
+        agent: entry.agent.as_deref().unwrap_or_default().to_owned(),
         ..Default::default()
     })
 }

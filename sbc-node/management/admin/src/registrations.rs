@@ -360,9 +360,9 @@ async fn export(
 /// Sends every user of every shard, page by page, so that no shard is busy for long.
 async fn send_all(context: Arc<Context>, sender: mpsc::Sender<Result<pb::Registration, Status>>) {
     let mut from = Some(0);
-    while let Some(place) = from {
+    while let Some(cursor) = from {
         let page = move |core: &mut sbc_contract::DynCore, now, _: &mut dyn Anchor| {
-            core.registrar().map(|r| r.page(now, place, PAGE)).unwrap_or_default()
+            core.registrar().map(|r| r.page(now, cursor, PAGE)).unwrap_or_default()
         };
         let answers = context.shards.ask(page).await;
         if answers.len() < context.shards.len() {

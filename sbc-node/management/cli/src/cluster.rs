@@ -13,7 +13,7 @@ use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use tonic::transport::Channel;
 
 use super::change::show_change;
-use super::drain::{self, Order};
+use super::drain::{self, DrainOptions};
 use super::run::{Done, show};
 use super::{Failure, backup, cloud, cluster_status};
 
@@ -25,12 +25,12 @@ pub(super) enum Cluster {
     Members,
     /// Create the data directory for the first node of a new cluster, including the cluster's CA.
     /// Contacts no node.
-    Init(Place),
+    Init(NodeLocation),
     /// Create the data directory for a joining node, using a join token and any cluster member. A
     /// node started with this directory is a member.
     Join {
         #[command(flatten)]
-        place: Place,
+        location: NodeLocation,
         /// The join token that a member gave out.
         #[arg(long)]
         token: String,
@@ -113,7 +113,7 @@ pub(super) enum Cluster {
     },
 }
 
-/// The fate of the calls in a recovered directory.
+/// The handling of the calls in a recovered directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Calls {
     /// Continue them; each gets a CDR.
@@ -124,7 +124,7 @@ pub(super) enum Calls {
 
 /// The data directory and addresses of a node that does not run yet.
 #[derive(clap::Args)]
-pub(super) struct Place {
+pub(super) struct NodeLocation {
     /// Its data directory: `[cluster] data`.
     #[arg(long)]
     data: PathBuf,
@@ -139,7 +139,7 @@ pub(super) struct Place {
     advertise: Option<String>,
 }
 
-impl Place {
+impl NodeLocation {
     fn config(&self, origin: Origin, within: u64) -> sbc_cluster::Config {
         sbc_cluster::Config {
             origin,
@@ -165,18 +165,18 @@ fn work_for_service(data: &Path) -> std::io::Result<()> {
 
 /// Runs the commands that need no running node; `None` for the others.
 pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
-    if let Cluster::Init(Place { data, .. })
-    | Cluster::Join { place: Place { data, .. }, .. }
+    if let Cluster::Init(NodeLocation { data, .. })
+    | Cluster::Join { location: NodeLocation { data, .. }, .. }
     | Cluster::Recover { data, .. } = command
         && let Err(error) = work_for_service(data)
     {
         return Some(Err(Failure::of_file(data, error)));
     }
-    let (place, config) = match command {
-        Cluster::Init(place) => (place, place.config(Origin::New, 0)),
-        Cluster::Join { place, token, within, seeds } => {
+    let (location, config) = match command {
+        Cluster::Init(location) => (location, location.config(Origin::New, 0)),
+        Cluster::Join { location, token, within, seeds } => {
             let seeds = sbc_cluster::Discovery::Static(seeds.clone());
-            (place, place.config(Origin::Join { token: token.clone(), seeds }, *within))
+            (location, location.config(Origin::Join { token: token.clone(), seeds }, *within))
         }
         Cluster::Recover { data, the_others_are_lost, calls } => {
             let (data, sure, calls) = (data.clone(), *the_others_are_lost, *calls);
@@ -201,7 +201,7 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
         Ok(Ok(node)) => {
             match json {
                 true => crate::terminal::json(&serde_json::json!({ "node": node.0 }).to_string()),
-                false => println!("node {node} in {}", place.data.display()),
+                false => println!("node {node} in {}", location.data.display()),
             }
             Ok(())
         }
@@ -301,7 +301,7 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
                 return Err(Failure::Refused(why));
             }
             let wait = Duration::from_secs(timeout);
-            drain::run(channel, Order { wait, leave: true, json }).await
+            drain::run(channel, DrainOptions { wait, leave: true, json }).await
         }
         // `offline` has handled these.
         Cluster::Init(_) | Cluster::Join { .. } | Cluster::Recover { .. } => Ok(()),

@@ -30,7 +30,7 @@ const NO_ANSWER: [&str; 2] = ["did not answer in time", "cannot be reached"];
 const NOT_MOVED: &str = "the node rejects new calls, but it may still hold its virtual IPs";
 
 /// The options of a drain.
-pub(super) struct Order {
+pub(super) struct DrainOptions {
     /// Longest time for the calls to move.
     pub(super) wait: Duration,
     /// Leave the cluster when drained: the node is not meant to come back.
@@ -39,7 +39,7 @@ pub(super) struct Order {
     pub(super) json: bool,
 }
 
-impl Order {
+impl DrainOptions {
     fn say(&self, state: &str) {
         match self.json {
             true => crate::terminal::json(&serde_json::json!({ "state": state }).to_string()),
@@ -49,8 +49,8 @@ impl Order {
 }
 
 /// Drains the node and waits; fails if calls are left at the end.
-pub(super) async fn run(channel: Channel, order: Order) -> Done {
-    let until = Instant::now() + order.wait;
+pub(super) async fn run(channel: Channel, options: DrainOptions) -> Done {
+    let until = Instant::now() + options.wait;
     let mut node = client!(NodeClient, channel.clone());
     let mut cluster = client!(ClusterClient, channel);
     let clustered = begin(&mut node, &mut cluster, DrainPurpose::Maintenance, until).await?;
@@ -59,14 +59,14 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
         let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;
         let drained = !clustered || own_state(&mut cluster).await == Some(MemberState::Drained);
         if calls == 0 && drained {
-            if order.leave && !clustered && has_others(&mut cluster).await {
+            if options.leave && !clustered && has_others(&mut cluster).await {
                 return Err(Failure::Refused(NO_MAJORITY.to_owned()));
             }
-            if !order.leave {
+            if !options.leave {
                 warn_if_vote_is_needed(&mut cluster).await;
             }
-            if !order.leave || !clustered {
-                order.say("drained");
+            if !options.leave || !clustered {
+                options.say("drained");
             }
             break;
         }
@@ -77,9 +77,9 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    if order.leave && clustered {
+    if options.leave && clustered {
         leave(&mut cluster, until).await?;
-        order.say("drained, left the cluster");
+        options.say("drained, left the cluster");
     }
     Ok(())
 }
@@ -95,7 +95,7 @@ async fn warn_if_vote_is_needed(cluster: &mut ClusterClient<Channel>) {
 fn vote_warning(status: &pb::ClusterStatusReply) -> Option<String> {
     let voters = || status.nodes.iter().filter(|node| node.votes());
     let left = voters().filter(|node| node.id != status.id && !node.is(MemberState::Down));
-    if !has_heir(status) || 2 * left.count() > voters().count() {
+    if !has_successor(status) || 2 * left.count() > voters().count() {
         return None;
     }
     let advice = if status.can_give_up_vote {
@@ -129,7 +129,7 @@ impl Loss {
         status: &pb::ClusterStatusReply,
         alarms: &[pb::AlarmEntry],
     ) -> Option<Loss> {
-        if calls > 0 && !has_heir(status) {
+        if calls > 0 && !has_successor(status) {
             // The status does not show whether a node that an operator has drained could serve.
             let is_last_resort = |node: &pb::ClusterNode| {
                 let is_other_node = node.id != status.id && !node.has_role(MemberRole::Witness);
@@ -147,7 +147,7 @@ impl Loss {
             alarms.iter().any(|alarm| alarm.node == one.name && alarm.text.starts_with(&text))
         };
         let votes = |leader| left().filter(|it| !misses(leader, it) && !misses(it, leader)).count();
-        let gives_up_vote = status.can_give_up_vote && has_heir(status);
+        let gives_up_vote = status.can_give_up_vote && has_successor(status);
         let later_voters = if gives_up_vote { left().count() } else { voters().count() };
         let is_needed = status.quorum && left().map(votes).all(|votes| votes <= later_voters / 2);
         (is_needed && status.dialogs > 0).then_some(Loss::Majority(status.dialogs))
@@ -197,7 +197,7 @@ pub(super) async fn dry_run(channel: Channel, json: bool) -> Done {
     if let Some(warning) = warning {
         eprintln!("sbcctl: {warning}");
     }
-    Order { wait: Duration::ZERO, leave: false, json }.say("can stop without a loss");
+    DrainOptions { wait: Duration::ZERO, leave: false, json }.say("can stop without a loss");
     Ok(())
 }
 
@@ -266,7 +266,7 @@ pub(super) async fn switch(channel: Channel, undo: bool, json: bool) -> Done {
     show_change(json, &reply, |r| println!("{}, {} calls in progress", r.state, r.calls))
 }
 
-/// The fate of the floating addresses in a drain that does not wait. At a node that refuses new calls, they
+/// The handling of the floating addresses in a drain that does not wait. At a node that refuses new calls, they
 /// would refuse theirs for the whole cluster.
 #[derive(Debug, PartialEq, Eq)]
 enum Addresses {
@@ -386,15 +386,15 @@ async fn hand_leadership_on(cluster: &mut ClusterClient<Channel>, until: Instant
         if status.leader != status.id {
             return;
         }
-        let heir = status.nodes.iter().find(|n| {
+        let successor = status.nodes.iter().find(|n| {
             n.id != status.id
                 && n.is(MemberState::Up)
                 && n.has_role(MemberRole::Voter)
                 && n.connected
         });
-        let Some(heir) = heir else { return };
+        let Some(successor) = successor else { return };
         if !requested {
-            let request = pb::TransferLeaderRequest { node: heir.id };
+            let request = pb::TransferLeaderRequest { node: successor.id };
             if cluster.transfer_leader(request).await.is_err() {
                 return;
             }
@@ -406,11 +406,11 @@ async fn hand_leadership_on(cluster: &mut ClusterClient<Channel>, until: Instant
 
 async fn can_move(cluster: &mut ClusterClient<Channel>) -> bool {
     let status = cluster.status(pb::ClusterStatusRequest {}).await;
-    status.is_ok_and(|status| has_heir(status.get_ref()))
+    status.is_ok_and(|status| has_successor(status.get_ref()))
 }
 
 /// Whether there is a majority and another node that is up.
-fn has_heir(status: &pb::ClusterStatusReply) -> bool {
+fn has_successor(status: &pb::ClusterStatusReply) -> bool {
     status.quorum && status.has_other_node_up(status.id)
 }
 
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_costs_calls_without_an_heir_or_without_a_majority() {
+    fn a_stop_costs_calls_without_a_successor_or_without_a_majority() {
         for (others, calls, dialogs, loss) in [
             (&[("leader", "up"), ("voter", "up")][..], 2, 5, None),
             (&[("leader", "up"), ("voter", "drained")], 2, 5, None),

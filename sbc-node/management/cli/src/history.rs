@@ -1,4 +1,4 @@
-//! `sbcctl calls search`, `alarms` and `audit`: questions to the history of the cluster.
+//! `sbcctl calls search`, `alarms` and `audit`: queries to the history of the cluster.
 
 use clap::builder::PossibleValuesParser;
 use sbc_files::time::{Utc, unix_ms};

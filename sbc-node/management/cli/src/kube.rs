@@ -103,7 +103,7 @@ pub(super) struct Api {
 
 /// Whether a stopping pod will come back, by its StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum StopKind {
     /// It is replaced or moved, and stays a member.
     ComesBack,
     /// It was scaled away, and leaves the cluster.
@@ -130,22 +130,22 @@ pub(super) async fn pre_stop(channel: Channel, command: Kube) -> Done {
     else {
         return Ok(());
     };
-    let fate = match (statefulset, namespace, pod) {
+    let stop_kind = match (statefulset, namespace, pod) {
         (Some(set), Some(namespace), Some(pod)) => {
-            let fate = match witness {
-                true => fate_of_witness(&api, &namespace, &set).await,
-                false => fate_of(&api, &namespace, &set, &pod).await,
+            let stop_kind = match witness {
+                true => stop_kind_of_witness(&api, &namespace, &set).await,
+                false => stop_kind_of(&api, &namespace, &set, &pod).await,
             };
             // If in doubt, it stays a member: it may come back.
-            fate.unwrap_or_else(|error| {
+            stop_kind.unwrap_or_else(|error| {
                 eprintln!("sbcctl: cannot find out whether {pod} is still wanted: {error}");
-                Fate::ComesBack
+                StopKind::ComesBack
             })
         }
-        _ => Fate::ComesBack,
+        _ => StopKind::ComesBack,
     };
     let hangup_after = Duration::from_secs(hangup_after);
-    stop::run(channel, Stop { fate, wait: Duration::from_secs(timeout), hangup_after }).await
+    stop::run(channel, Stop { stop_kind, wait: Duration::from_secs(timeout), hangup_after }).await
 }
 
 async fn write_address(
@@ -180,7 +180,12 @@ fn node_address<'a>(
 }
 
 /// Reads from the StatefulSet whether a stopping pod will come back.
-async fn fate_of(api: &Api, namespace: &str, set: &str, pod: &str) -> Result<Fate, Failure> {
+async fn stop_kind_of(
+    api: &Api,
+    namespace: &str,
+    set: &str,
+    pod: &str,
+) -> Result<StopKind, Failure> {
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}");
     let odd = || Failure::Refused(format!("{set} does not say how many it wants of {pod}"));
     let ordinal: u64 = pod
@@ -194,34 +199,36 @@ async fn fate_of(api: &Api, namespace: &str, set: &str, pod: &str) -> Result<Fat
     // A deleted set may be installed again over its volumes, so no pod leaves the cluster.
     let deleted = !answer["metadata"]["deletionTimestamp"].is_null();
     Ok(match ordinal {
-        _ if ordinal == first && (deleted || wanted == 0) => Fate::Keeps { others_leave: !deleted },
-        _ if deleted || ordinal < first.saturating_add(wanted) => Fate::ComesBack,
-        _ => Fate::Leaves,
+        _ if ordinal == first && (deleted || wanted == 0) => {
+            StopKind::Keeps { others_leave: !deleted }
+        }
+        _ if deleted || ordinal < first.saturating_add(wanted) => StopKind::ComesBack,
+        _ => StopKind::Leaves,
     })
 }
 
 /// A witness that is turned off has no StatefulSet any more, so it reads that of the nodes.
-async fn fate_of_witness(api: &Api, namespace: &str, set: &str) -> Result<Fate, Failure> {
+async fn stop_kind_of_witness(api: &Api, namespace: &str, set: &str) -> Result<StopKind, Failure> {
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}");
     let metadata = &api.get(&path).await?["metadata"];
     let is_wanted = metadata["annotations"][WITNESS].is_string();
     let is_deleted = !metadata["deletionTimestamp"].is_null();
-    Ok(if is_wanted || is_deleted { Fate::ComesBack } else { Fate::Leaves })
+    Ok(if is_wanted || is_deleted { StopKind::ComesBack } else { StopKind::Leaves })
 }
 
 impl Api {
     async fn get(&self, path: &str) -> Result<Value, Failure> {
         let answer = tokio::time::timeout(ASK_WITHIN, self.ask(path)).await;
-        let place = format!("{}:{}{path}", self.api_host, self.api_port);
-        let failed = |what: String| Failure::Unreachable(format!("{place}: {what}"));
+        let location = format!("{}:{}{path}", self.api_host, self.api_port);
+        let failed = |what: String| Failure::Unreachable(format!("{location}: {what}"));
         let answer = answer.map_err(|_| failed("timeout".to_owned()))?.map_err(&failed)?;
         let text = String::from_utf8_lossy(&answer);
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
         let status = head.split(' ').nth(1).unwrap_or("no answer");
         if status != "200" {
-            return Err(Failure::Refused(format!("{place}: {status}")));
+            return Err(Failure::Refused(format!("{location}: {status}")));
         }
-        serde_json::from_str(body).map_err(|e| Failure::Refused(format!("{place}: {e}")))
+        serde_json::from_str(body).map_err(|e| Failure::Refused(format!("{location}: {e}")))
     }
 
     async fn ask(&self, path: &str) -> Result<Vec<u8>, String> {
@@ -340,10 +347,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_statefulset_says_whether_a_pod_goes_for_good() {
-        use Fate::{ComesBack, Keeps, Leaves};
+        use StopKind::{ComesBack, Keeps, Leaves};
         let dir = tempfile::tempdir().expect("tempdir");
         let deleted = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
-        for (pod, set, fate) in [
+        for (pod, set, stop_kind) in [
             ("sbc-2", json!({"spec": {"replicas": 3}}), ComesBack),
             ("sbc-3", json!({"spec": {"replicas": 3}}), Leaves),
             ("sbc-0", json!({"spec": {"replicas": 1}}), ComesBack),
@@ -365,27 +372,31 @@ mod tests {
             ("sbc-1", json!({"spec": {"replicas": 0}, "metadata": deleted}), ComesBack),
         ] {
             let (api, _server) = api_server(dir.path(), "200 OK", set.clone()).await;
-            let found = fate_of(&api, "voice", "sbc", pod).await.expect("answer");
-            assert_eq!(found, fate, "{pod} of {set}");
+            let found = stop_kind_of(&api, "voice", "sbc", pod).await.expect("answer");
+            assert_eq!(found, stop_kind, "{pod} of {set}");
         }
         let (api, _server) = api_server(dir.path(), "403 Forbidden", json!({})).await;
-        let refused = fate_of(&api, "voice", "sbc", "sbc-3").await.expect_err("403");
+        let refused = stop_kind_of(&api, "voice", "sbc", "sbc-3").await.expect_err("403");
         assert!(refused.to_string().ends_with("/statefulsets/sbc: 403"), "{refused}");
-        let odd = fate_of(&api, "voice", "sbc", "other-3").await.expect_err("another set's");
+        let odd = stop_kind_of(&api, "voice", "sbc", "other-3").await.expect_err("another set's");
         assert!(odd.to_string().starts_with("sbc does not say"), "{odd}");
     }
 
     #[tokio::test]
     async fn a_witness_leaves_only_if_the_nodes_go_on_without_it() {
         let dir = tempfile::tempdir().expect("tempdir");
-        for (metadata, fate) in [
-            (json!({"annotations": {WITNESS: "sbc-witness"}}), Fate::ComesBack),
-            (json!({"annotations": {}}), Fate::Leaves),
-            (json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), Fate::ComesBack),
+        for (metadata, stop_kind) in [
+            (json!({"annotations": {WITNESS: "sbc-witness"}}), StopKind::ComesBack),
+            (json!({"annotations": {}}), StopKind::Leaves),
+            (json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), StopKind::ComesBack),
         ] {
             let set = json!({"metadata": metadata});
             let (api, _server) = api_server(dir.path(), "200 OK", set.clone()).await;
-            assert_eq!(fate_of_witness(&api, "voice", "sbc").await.expect("answer"), fate, "{set}");
+            assert_eq!(
+                stop_kind_of_witness(&api, "voice", "sbc").await.expect("answer"),
+                stop_kind,
+                "{set}"
+            );
         }
     }
 }

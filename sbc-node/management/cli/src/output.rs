@@ -110,11 +110,11 @@ fn print_load(load: &pb::NodeLoad) {
         println!("  disk          {free} of {all} MiB free for {}", disk.contents.join(", "));
     }
     for pb::MediaPortUse { interface, address, pairs, used_pairs } in &load.media_ports {
-        let place = match address.as_str() {
+        let location = match address.as_str() {
             INTERNAL_HOST => "for bots and queues".to_owned(),
             address => format!("on {interface} ({address})"),
         };
-        println!("  port pairs    {used_pairs} of {pairs} in use {place}");
+        println!("  port pairs    {used_pairs} of {pairs} in use {location}");
     }
 }
 
@@ -249,8 +249,8 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
     } else if reply.targets.is_empty() && reply.status != 0 {
         println!("refused: {} {}", reply.status, reply.reason);
     }
-    for (place, target) in (1..).zip(&reply.targets) {
-        println!("{place}. {} gets {}", target.trunk, target.called);
+    for (position, target) in (1..).zip(&reply.targets) {
+        println!("{position}. {} gets {}", target.trunk, target.called);
         if !target.caller.is_empty() {
             println!("   caller: {}", target.caller);
         }

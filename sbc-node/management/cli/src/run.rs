@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 
 use super::args::{Args, Calls, Command, Config, Format, Log, Media, Node, Party, Route, Trunks};
 use super::change::show_change;
-use super::drain::{self, Order};
+use super::drain::{self, DrainOptions};
 use super::provisioning::{Target, callers, entries, numbers};
 use super::{
     Failure, bans, call, client, cluster, explain, fleet, history, kube, ladder, output,
@@ -140,8 +140,8 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Kube(command) => kube::pre_stop(channel, command).await,
         Command::Node(Node::Drain { dry_run: true, .. }) => drain::dry_run(channel, json).await,
         Command::Node(Node::Drain { wait: true, timeout, leave, .. }) => {
-            let order = Order { wait: Duration::from_secs(timeout), leave, json };
-            drain::run(channel, order).await
+            let options = DrainOptions { wait: Duration::from_secs(timeout), leave, json };
+            drain::run(channel, options).await
         }
         Command::Node(Node::Drain { undo, .. }) => drain::switch(channel, undo, json).await,
         Command::Completions { .. } | Command::Man { .. } | Command::Call(_) | Command::Cell(_) => {

@@ -63,7 +63,7 @@ pub(super) enum Users {
     Remove {
         name: String,
         #[command(flatten)]
-        place: Place,
+        location: UsersLocation,
     },
     /// The users that the node knows, or those of a file.
     List {
@@ -74,7 +74,7 @@ pub(super) enum Users {
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
         #[command(flatten)]
-        place: Place,
+        location: UsersLocation,
     },
     /// Add the users of a table (CSV): columns `name` and `password`, or `md5` and `sha256` as in
     /// an export. Further columns are `addresses`, `aliases` and `realm`. Existing users stay
@@ -84,7 +84,7 @@ pub(super) enum Users {
     /// protect it like passwords.
     Export {
         #[command(flatten)]
-        place: Place,
+        location: UsersLocation,
     },
 }
 
@@ -181,7 +181,7 @@ impl Settings {
 
 /// The users file.
 #[derive(clap::Args)]
-pub(super) struct Place {
+pub(super) struct UsersLocation {
     /// Work on this users file directly, without a node.
     #[arg(long)]
     file: Option<PathBuf>,
@@ -190,7 +190,7 @@ pub(super) struct Place {
 #[derive(clap::Args)]
 pub(super) struct How {
     #[command(flatten)]
-    place: Place,
+    location: UsersLocation,
     /// The realm of the users in --file. Not needed with a node.
     #[arg(long, requires = "file")]
     realm: Option<String>,
@@ -228,11 +228,11 @@ impl How {
 impl Users {
     fn file(&self) -> Option<&PathBuf> {
         match self {
-            Users::Add { how, .. } | Users::Passwd { how, .. } => how.place.file.as_ref(),
-            Users::Import(import) => import.how.place.file.as_ref(),
-            Users::Remove { place, .. } | Users::List { place, .. } | Users::Export { place } => {
-                place.file.as_ref()
-            }
+            Users::Add { how, .. } | Users::Passwd { how, .. } => how.location.file.as_ref(),
+            Users::Import(import) => import.how.location.file.as_ref(),
+            Users::Remove { location, .. }
+            | Users::List { location, .. }
+            | Users::Export { location } => location.file.as_ref(),
             // `users set` has no `--file`: in a file, the settings are part of the user's line.
             Users::Set { .. } => None,
         }
@@ -528,8 +528,8 @@ impl Drop for Hidden {
     }
 }
 
-/// `place` names where the users are kept that are not in the configuration.
-fn list(reply: &pb::ListUsersReply, place: &str) {
+/// `location` names where the users are kept that are not in the configuration.
+fn list(reply: &pb::ListUsersReply, location: &str) {
     let mut table = output::table(&["user", "addresses", "aliases", "ha1", "from", "calls"]);
     for user in &reply.users {
         table.add_row([
@@ -542,7 +542,7 @@ fn list(reply: &pb::ListUsersReply, place: &str) {
             } else {
                 format!("({})", user.kind)
             },
-            if user.fixed { "configuration" } else { place },
+            if user.fixed { "configuration" } else { location },
             &user.settings.as_ref().map(phrase).unwrap_or_default(),
         ]);
     }

@@ -49,11 +49,11 @@ macro_rules! rpc {
 pub(crate) use rpc;
 
 /// A request that can be sent to any node.
-pub(crate) trait Question<T>: Send + Sync {
+pub(crate) trait NodeQuery<T>: Send + Sync {
     fn send(&self, link: Link) -> impl Future<Output = Result<Response<T>, Status>> + Send;
 }
 
-impl<T, F, R> Question<T> for F
+impl<T, F, R> NodeQuery<T> for F
 where
     F: Fn(Link) -> R + Send + Sync,
     R: Future<Output = Result<Response<T>, Status>> + Send,
@@ -119,11 +119,11 @@ pub(crate) enum Gap {
 struct Merged {
     name: String,
     is_front: bool,
-    /// The nodes that have let a question time out. The other cells do not wait for them again.
+    /// The nodes that have let a query time out. The other cells do not wait for them again.
     late: Mutex<BTreeSet<String>>,
 }
 
-/// The questions of one page to one cluster.
+/// The queries of one page to one cluster.
 pub(crate) struct Ask {
     nodes: Vec<Node>,
     merged: Option<Merged>,
@@ -179,22 +179,22 @@ impl Ask {
 
     /// The replies of all nodes, by name. A node that fails is noted as missing; one that only
     /// lacks the thing asked for is left out.
-    pub(crate) async fn each<T>(&self, question: impl Question<T>) -> Vec<(&str, T)> {
+    pub(crate) async fn each<T>(&self, query: impl NodeQuery<T>) -> Vec<(&str, T)> {
         let mut replies = Vec::new();
-        for (name, result) in self.send_to_all(&question, ANSWER_WITHIN).await {
+        for (name, result) in self.send_to_all(&query, ANSWER_WITHIN).await {
             replies.extend(self.reply(name, result).map(|reply| (name, reply)));
         }
         replies
     }
 
     /// The reply of one node, as in [`Ask::each`].
-    pub(crate) async fn one<T>(&self, name: &str, question: impl Question<T>) -> Option<T> {
-        self.reply(name, self.send(name, &question, ANSWER_WITHIN).await)
+    pub(crate) async fn one<T>(&self, name: &str, query: impl NodeQuery<T>) -> Option<T> {
+        self.reply(name, self.send(name, &query, ANSWER_WITHIN).await)
     }
 
     /// Asks this node's history, which answers for the whole cluster.
-    pub(crate) async fn history<T: Covered>(&self, question: impl Question<T>) -> Option<T> {
-        match self.send(self.here(), &question, HISTORY_WITHIN).await {
+    pub(crate) async fn history<T: Covered>(&self, query: impl NodeQuery<T>) -> Option<T> {
+        match self.send(self.here(), &query, HISTORY_WITHIN).await {
             Ok(reply) => {
                 reply.coverage().into_iter().for_each(|coverage| self.note_coverage(coverage));
                 Some(reply)
@@ -210,17 +210,17 @@ impl Ask {
     ///
     /// # Errors
     /// The node's code, with its reason in words.
-    pub(crate) async fn read<T>(&self, question: impl Question<T>) -> Result<T, Status> {
-        self.read_within(question, HISTORY_WITHIN).await
+    pub(crate) async fn read<T>(&self, query: impl NodeQuery<T>) -> Result<T, Status> {
+        self.read_within(query, HISTORY_WITHIN).await
     }
 
     /// [`Ask::read`] for something that takes up to `limit`.
     pub(crate) async fn read_within<T>(
         &self,
-        question: impl Question<T>,
+        query: impl NodeQuery<T>,
         limit: Duration,
     ) -> Result<T, Status> {
-        let result = self.send(self.here(), &question, limit).await;
+        let result = self.send(self.here(), &query, limit).await;
         result.map_err(|status| {
             let is_unanswered =
                 [Code::Unimplemented, Code::DeadlineExceeded].contains(&status.code());
@@ -239,7 +239,7 @@ impl Ask {
     pub(crate) async fn change<T>(
         &self,
         name: &str,
-        change: impl Question<T>,
+        change: impl NodeQuery<T>,
     ) -> Result<T, String> {
         let result = self.send(name, &change, CHANGE_WITHIN).await;
         self.note_change(name, &result);
@@ -247,7 +247,7 @@ impl Ask {
     }
 
     /// Sends a change to all nodes. Returns the replies, and a sentence for each node that failed.
-    pub(crate) async fn change_all<T>(&self, change: impl Question<T>) -> (Vec<T>, Vec<String>) {
+    pub(crate) async fn change_all<T>(&self, change: impl NodeQuery<T>) -> (Vec<T>, Vec<String>) {
         let mut replies = Vec::new();
         let mut failures = Vec::new();
         for (name, result) in self.send_to_all(&change, CHANGE_WITHIN).await {
@@ -266,10 +266,10 @@ impl Ask {
     /// The node's code, with its reason in words.
     pub(crate) async fn patiently<T>(
         &self,
-        question: impl Question<T>,
+        query: impl NodeQuery<T>,
         limit: Duration,
     ) -> Result<T, Status> {
-        let result = self.send(self.here(), &question, limit).await;
+        let result = self.send(self.here(), &query, limit).await;
         self.note_change(self.here(), &result);
         result.map_err(|status| Status::new(status.code(), words(&status)))
     }
@@ -326,12 +326,12 @@ impl Ask {
 
     async fn send_to_all<T>(
         &self,
-        question: &impl Question<T>,
+        query: &impl NodeQuery<T>,
         limit: Duration,
     ) -> Vec<(&str, Result<T, Status>)> {
         let mut sent = Vec::new();
         for name in self.names() {
-            sent.push(self.send(name, question, limit));
+            sent.push(self.send(name, query, limit));
         }
         let results = join_all(sent).await;
         self.names().zip(results).collect()
@@ -340,7 +340,7 @@ impl Ask {
     async fn send<T>(
         &self,
         name: &str,
-        question: &impl Question<T>,
+        query: &impl NodeQuery<T>,
         limit: Duration,
     ) -> Result<T, Status> {
         let node = self.nodes.iter().find(|node| node.name == name);
@@ -353,7 +353,7 @@ impl Ask {
             Some(_) => limit.min(MERGED_WITHIN),
             None => limit,
         };
-        let reply = question.send(InterceptedService::new(channel, self.person.clone()));
+        let reply = query.send(InterceptedService::new(channel, self.person.clone()));
         if let Ok(reply) = tokio::time::timeout(limit, reply).await {
             return reply.map(|reply| self.take_note(reply));
         }

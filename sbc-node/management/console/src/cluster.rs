@@ -26,7 +26,7 @@ pub struct Node {
     pub channel: Result<Channel, String>,
 }
 
-/// The place of a cluster in its fleet.
+/// The position of a cluster in its fleet.
 pub enum OwnCell {
     Named(String),
     Front,

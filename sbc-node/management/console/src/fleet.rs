@@ -98,8 +98,8 @@ impl Cell {
         };
         answering().for_each(|node| add(node.name.clone(), Ok(node.channel.clone())));
         let Some(cluster) = &first.cluster else {
-            for (place, _) in (1..).zip(&probes).filter(|(_, probe)| probe.is_err()) {
-                add(format!("number {place}"), Err("does not answer"));
+            for (position, _) in (1..).zip(&probes).filter(|(_, probe)| probe.is_err()) {
+                add(format!("number {position}"), Err("does not answer"));
             }
             return Ok(nodes);
         };

@@ -2,7 +2,7 @@
 //!
 //! The crate knows the cluster only through [`Cluster`] and the gRPC services of `sbc-proto`. A
 //! request passes `listener`, then `routes` and the checks in `access`. Its handler in `pages` puts
-//! questions to the nodes through `ask`, and fills a template with the parts in `show`.
+//! queries to the nodes through `ask`, and fills a template with the parts in `show`.
 //! `fleet` has the channels to other cells, and `access/cells.rs` chooses those of a request.
 
 mod access;
@@ -10,6 +10,7 @@ pub mod accounts;
 mod ask;
 mod assets;
 mod cluster;
+mod context;
 mod fleet;
 mod listener;
 pub mod oidc;
@@ -19,7 +20,6 @@ mod routes;
 mod secret;
 mod settings;
 mod show;
-mod visit;
 
 use std::io;
 use std::net::SocketAddr;

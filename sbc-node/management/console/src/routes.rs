@@ -10,6 +10,7 @@ use axum::routing::{MethodRouter, get, post};
 use crate::access::gate::Gate;
 use crate::access::{cells, guard, login, prefix};
 use crate::assets;
+use crate::context::Audience::{self, Everybody, Operators};
 use crate::pages::edit::account::Account;
 use crate::pages::edit::group::Group;
 use crate::pages::edit::queue::{Queue, RingGroup};
@@ -25,7 +26,6 @@ use crate::pages::{
 };
 use crate::role::Role::{Administer, Operate, View};
 use crate::show::address::CELLS;
-use crate::visit::Audience::{self, Everybody, Operators};
 
 const LOGIN_BYTES_MAX: usize = 16 * 1024;
 

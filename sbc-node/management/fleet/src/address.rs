@@ -79,12 +79,12 @@ async fn local(socket: &Path) -> Result<Channel, ConnectError> {
         let path = path.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     });
-    let place = socket.display().to_string();
-    let has_port = place.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let location = socket.display().to_string();
+    let has_port = location.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let hint = if has_port { "; write a remote node as https://HOST:PORT" } else { "" };
     let connected = endpoint().connect_with_connector(connector).await;
     connected
-        .map_err(|error| ConnectError::Unreachable(format!("{place}: {}{hint}", cause(&error))))
+        .map_err(|error| ConnectError::Unreachable(format!("{location}: {}{hint}", cause(&error))))
 }
 
 async fn remote(url: &str, credentials: &Credentials) -> Result<Channel, ConnectError> {

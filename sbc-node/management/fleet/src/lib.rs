@@ -1,4 +1,4 @@
-//! The way to the nodes of a fleet, for `sbcctl` and for the console.
+//! The path to the nodes of a fleet, for `sbcctl` and for the console.
 //!
 //! `file.rs` reads the list of its clusters, and `address.rs` connects to the management of a node.
 

@@ -17,7 +17,7 @@ const PATIENCE_MS: u64 = 4_000;
 
 /// The result of a call at one trunk. The texts are reasons for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TrunkOutcome {
     Answered,
     /// The callee was busy, declined or did not answer, or the caller gave up while it rang.
     Missed,
@@ -33,8 +33,8 @@ pub enum Fate {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Observation {
-    CallTo(Fate),
-    CallFrom(Fate),
+    CallTo(TrunkOutcome),
+    CallFrom(TrunkOutcome),
     /// The audio from the trunk, in a call that has ended.
     Audio(LegAudio),
 }
@@ -55,10 +55,10 @@ impl Observer {
     /// The trunk `to` has answered a call, after or beside the attempts at `others`.
     pub fn connected(&self, from: Option<&Arc<str>>, to: &Arc<str>, others: &[CdrAttempt]) {
         if let Some(from) = from {
-            self.send(from, Observation::CallFrom(Fate::Passed));
+            self.send(from, Observation::CallFrom(TrunkOutcome::Passed));
         }
         self.attempts(others, None);
-        self.send(to, Observation::CallTo(Fate::Answered));
+        self.send(to, Observation::CallTo(TrunkOutcome::Answered));
     }
 
     pub fn ended(&self, cdr: &Cdr) {
@@ -79,7 +79,7 @@ impl Observer {
         for (index, attempt) in attempts.iter().enumerate() {
             let is_last = attempts.iter().skip(index + 1).all(|later| later.trunk != attempt.trunk);
             if is_last && unanswered.is_none_or(|cdr| cdr.counts(attempt)) {
-                self.send(&attempt.trunk, Observation::CallTo(fate(attempt, unanswered)));
+                self.send(&attempt.trunk, Observation::CallTo(trunk_outcome(attempt, unanswered)));
             }
         }
     }
@@ -94,17 +94,17 @@ impl Observer {
 
 /// The node's own part in an unanswered call. A failure at a target counts for that target alone,
 /// so that one broken carrier does not raise an alarm for each of its callers.
-fn admission(cdr: &Cdr) -> Fate {
+fn admission(cdr: &Cdr) -> TrunkOutcome {
     // The refusal of a forwarding or a transfer says nothing about the caller's trunk.
     let is_new = cdr.attempts.is_empty() && cdr.billing.transfer_of.is_none();
     if let Some(refused) = cdr.refused.as_ref().filter(|_| is_new) {
         return match refused.cause {
-            RejectCause::NoRoute => Fate::Doubtful(cdr.hangup()),
+            RejectCause::NoRoute => TrunkOutcome::Doubtful(cdr.hangup()),
             RejectCause::NoTrunk
             | RejectCause::MaxCalls
             | RejectCause::MaxCps
             | RejectCause::NoUserDirectory
-            | RejectCause::Overload => Fate::Failed(cdr.hangup()),
+            | RejectCause::Overload => TrunkOutcome::Failed(cdr.hangup()),
             RejectCause::UnknownSource
             | RejectCause::TrunkDisabled
             | RejectCause::Blocked
@@ -115,7 +115,7 @@ fn admission(cdr: &Cdr) -> Fate {
             | RejectCause::Fraud
             | RejectCause::Script
             | RejectCause::Identity
-            | RejectCause::Screening => Fate::Irrelevant,
+            | RejectCause::Screening => TrunkOutcome::Irrelevant,
         };
     }
     let is_own_fault = matches!(
@@ -123,45 +123,45 @@ fn admission(cdr: &Cdr) -> Fate {
         EndedBy::Sbc(EndCause::Media | EndCause::NotRecorded | EndCause::InternalError)
     );
     match cdr.attempts.last() {
-        Some(last) if last.has_met_full_queue() => Fate::Passed,
+        Some(last) if last.has_met_full_queue() => TrunkOutcome::Passed,
         Some(last) if matches!(last.cause, Some(AttemptCause::Full(_))) => {
-            Fate::Failed(reason(last))
+            TrunkOutcome::Failed(reason(last))
         }
-        Some(_) => Fate::Passed,
-        None if is_own_fault => Fate::Failed(cdr.hangup()),
-        None if cdr.ended_by == EndedBy::Sbc(EndCause::Redirected) => Fate::Passed,
-        None => Fate::Irrelevant,
+        Some(_) => TrunkOutcome::Passed,
+        None if is_own_fault => TrunkOutcome::Failed(cdr.hangup()),
+        None if cdr.ended_by == EndedBy::Sbc(EndCause::Redirected) => TrunkOutcome::Passed,
+        None => TrunkOutcome::Irrelevant,
     }
 }
 
-/// The fate of an attempt that did not answer. `unanswered` is its call, unless another one did.
-fn fate(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> Fate {
+/// The outcome of an attempt that did not answer. `unanswered` is its call, unless another one did.
+fn trunk_outcome(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> TrunkOutcome {
     let has_rung = unanswered.is_some_and(|cdr| cdr.ringing_ms.is_some());
     let waited_ms = unanswered.map_or(0, |cdr| cdr.ended_ms.saturating_sub(cdr.started_ms));
     let Some(cause) = &attempt.cause else {
         return match attempt.status {
-            200..=399 => Fate::Passed,
-            480 | 486 | 487 | 600 | 603 | 607 | 608 => Fate::Missed,
-            408 if has_rung => Fate::Missed,
-            404 | 410 | 484 | 485 | 604 => Fate::Doubtful(reason(attempt)),
+            200..=399 => TrunkOutcome::Passed,
+            480 | 486 | 487 | 600 | 603 | 607 | 608 => TrunkOutcome::Missed,
+            408 if has_rung => TrunkOutcome::Missed,
+            404 | 410 | 484 | 485 | 604 => TrunkOutcome::Doubtful(reason(attempt)),
             // The challenge has gone to the caller, who tries again.
             401 | 407 if unanswered.is_some_and(|cdr| cdr.status == attempt.status) => {
-                Fate::Irrelevant
+                TrunkOutcome::Irrelevant
             }
-            _ => Fate::Failed(reason(attempt)),
+            _ => TrunkOutcome::Failed(reason(attempt)),
         };
     };
     match cause {
         AttemptCause::NoAnswer
         | AttemptCause::DoNotDisturb
         | AttemptCause::LineBusy
-        | AttemptCause::Offline => Fate::Missed,
-        AttemptCause::Cancelled if has_rung => Fate::Missed,
+        | AttemptCause::Offline => TrunkOutcome::Missed,
+        AttemptCause::Cancelled if has_rung => TrunkOutcome::Missed,
         AttemptCause::Cancelled if waited_ms >= PATIENCE_MS => {
-            Fate::Doubtful("the caller gave up before it rang".to_owned())
+            TrunkOutcome::Doubtful("the caller gave up before it rang".to_owned())
         }
         AttemptCause::Cancelled | AttemptCause::Full(_) | AttemptCause::Forwarded => {
-            Fate::Irrelevant
+            TrunkOutcome::Irrelevant
         }
         AttemptCause::Unresolved(_)
         | AttemptCause::Unreachable
@@ -173,7 +173,7 @@ fn fate(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> Fate {
         | AttemptCause::Insecure
         | AttemptCause::Codec(_)
         | AttemptCause::Media
-        | AttemptCause::NotRecorded(_) => Fate::Failed(reason(attempt)),
+        | AttemptCause::NotRecorded(_) => TrunkOutcome::Failed(reason(attempt)),
     }
 }
 
@@ -228,9 +228,9 @@ mod tests {
         let mut cdr = call(&[("alpha", 503, None), ("alpha", 408, silent)]);
         cdr.answered_ms = Some(5);
         let expected = [
-            ("pbx".into(), CallFrom(Fate::Passed)),
-            ("alpha".into(), CallTo(Fate::Failed("the peer did not answer".into()))),
-            ("beta".into(), CallTo(Fate::Answered)),
+            ("pbx".into(), CallFrom(TrunkOutcome::Passed)),
+            ("alpha".into(), CallTo(TrunkOutcome::Failed("the peer did not answer".into()))),
+            ("beta".into(), CallTo(TrunkOutcome::Answered)),
         ];
         assert_eq!(
             observed(|observer| observer.connected(
@@ -250,36 +250,40 @@ mod tests {
         let rang = causes.map(|cause| (487, Some(cause))).into_iter().chain([(408, None)]);
         for (status, cause) in rang.chain(statuses) {
             let cdr = Cdr { ringing_ms: Some(1), ..call(&[("alpha", status, cause)]) };
-            assert_eq!(fate(&cdr.attempts[0], Some(&cdr)), Fate::Missed, "{cdr:?}");
-            assert_eq!(admission(&cdr), Fate::Passed);
+            assert_eq!(
+                trunk_outcome(&cdr.attempts[0], Some(&cdr)),
+                TrunkOutcome::Missed,
+                "{cdr:?}"
+            );
+            assert_eq!(admission(&cdr), TrunkOutcome::Passed);
         }
     }
 
     #[test]
     fn absent_agents_and_full_queues_show_nothing_about_trunks_but_a_broken_carrier_does() {
-        use sbc_contract::queues::{QueueOutcome, QueueVisit};
+        use sbc_contract::queues::{QueueEntry, QueueOutcome};
 
         let offer = |attempt| {
             let mut cdr = call(&[attempt]);
-            let visit = QueueVisit::new("6@x".into(), QueueOutcome::Offer);
-            cdr.billing.queue = Some(Box::new(visit));
+            let entry = QueueEntry::new("6@x".into(), QueueOutcome::Offer);
+            cdr.billing.queue = Some(Box::new(entry));
             cdr.billing.transfer_of = Some(CallId(2));
             observed(|observer| observer.ended(&cdr))
         };
         assert_eq!(offer(("phones", 480, Some(AttemptCause::Offline))), []);
         assert_eq!(offer(("alpha", 480, None)), []);
-        assert!(matches!(&*offer(("alpha", 503, None)), [(_, CallTo(Fate::Failed(_)))]));
+        assert!(matches!(&*offer(("alpha", 503, None)), [(_, CallTo(TrunkOutcome::Failed(_)))]));
         let full = call(&[("phones", 486, Some(AttemptCause::Full(None)))]);
-        let expected = [("pbx".into(), CallFrom(Fate::Passed))];
+        let expected = [("pbx".into(), CallFrom(TrunkOutcome::Passed))];
         assert_eq!(observed(|observer| observer.ended(&full)), expected);
     }
 
     #[test]
     fn a_caller_who_gives_up_before_it_rings_never_speaks_for_the_trunk() {
         let mut cdr = call(&[("alpha", 487, Some(AttemptCause::Cancelled))]);
-        assert_eq!(fate(&cdr.attempts[0], Some(&cdr)), Fate::Irrelevant);
+        assert_eq!(trunk_outcome(&cdr.attempts[0], Some(&cdr)), TrunkOutcome::Irrelevant);
         cdr.ended_ms = PATIENCE_MS;
-        assert!(matches!(fate(&cdr.attempts[0], Some(&cdr)), Fate::Doubtful(_)));
+        assert!(matches!(trunk_outcome(&cdr.attempts[0], Some(&cdr)), TrunkOutcome::Doubtful(_)));
     }
 
     #[test]
@@ -293,8 +297,11 @@ mod tests {
         let stranger = refused("", RejectCause::UnknownSource);
         assert_eq!(observed(|observer| observer.ended(&stranger)), []);
         for cause in [RejectCause::WrongPassword, RejectCause::Blocked, RejectCause::RateLimit] {
-            assert_eq!(admission(&refused("pbx", cause)), Fate::Irrelevant);
+            assert_eq!(admission(&refused("pbx", cause)), TrunkOutcome::Irrelevant);
         }
-        assert!(matches!(admission(&refused("pbx", RejectCause::MaxCalls)), Fate::Failed(_)));
+        assert!(matches!(
+            admission(&refused("pbx", RejectCause::MaxCalls)),
+            TrunkOutcome::Failed(_)
+        ));
     }
 }

@@ -90,7 +90,7 @@ pub(crate) fn of_table(table: &str) -> Option<&'static str> {
     COUNTERPARTS.iter().find(|it| it.tables.contains(&table)).map(|it| it.advice)
 }
 
-fn place_of(module: &str) -> Option<usize> {
+fn index_of(module: &str) -> Option<usize> {
     let covers = |name: &&str| match name.strip_suffix('*') {
         Some(head) => module.starts_with(head),
         None => *name == module,
@@ -110,7 +110,7 @@ pub(crate) fn tasks(scripts: &[PathBuf]) -> anyhow::Result<Vec<String>> {
     for script in scripts {
         for module in read_text(script)?.lines().filter_map(loaded) {
             let module = sbc_base::printable::line(module).to_string();
-            if let Some(names) = place_of(&module).map(|place| &mut found[place])
+            if let Some(names) = index_of(&module).map(|index| &mut found[index])
                 && !names.contains(&module)
             {
                 names.push(module);

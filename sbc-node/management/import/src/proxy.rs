@@ -61,9 +61,10 @@ fn drop_call_limits(import: &mut Import<'_>) {
         if let Party::Gateway { trunk } = &admission.party
             && limited.contains(trunk)
         {
-            let column = if admission.place.table == "dispatcher" { "attrs" } else { "resources" };
+            let column =
+                if admission.location.table == "dispatcher" { "attrs" } else { "resources" };
             let reason = "a proxy counts no calls: the limit is left out, and calls go by weight";
-            report.note(&admission.place, column, "", reason);
+            report.note(&admission.location, column, "", reason);
         }
     }
     for group in plan.groups.iter_mut().filter(|group| group.order == Order::LeastCalls) {
@@ -78,7 +79,7 @@ fn address_gateways(plan: &mut Plan) {
     let mut routed = HashSet::new();
     for admission in &plan.admissions {
         if let ("dr_gateways" | "lcr_gw", Party::Gateway { trunk }) =
-            (admission.place.table, &admission.party)
+            (admission.location.table, &admission.party)
         {
             routed.insert(trunk);
         }

@@ -20,12 +20,12 @@ const VALUE_MAX: usize = 200;
 
 /// A row of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Place {
+pub struct RowLocation {
     pub table: &'static str,
     pub id: String,
 }
 
-impl Place {
+impl RowLocation {
     pub fn finding(
         &self,
         outcome: ImportOutcome,
@@ -114,17 +114,29 @@ impl Report {
     }
 
     /// Reports a row that was read and cannot be carried over after all.
-    pub fn skip(&mut self, place: &Place, column: &str, value: &str, reason: impl Into<String>) {
-        self.add(place.finding(ImportOutcome::RowLeftOut, column, value, reason));
+    pub fn skip(
+        &mut self,
+        location: &RowLocation,
+        column: &str,
+        value: &str,
+        reason: impl Into<String>,
+    ) {
+        self.add(location.finding(ImportOutcome::RowLeftOut, column, value, reason));
     }
 
     /// Reports a column of a row that is carried over without it, or with another meaning.
-    pub fn note(&mut self, place: &Place, column: &str, value: &str, reason: impl Into<String>) {
-        self.add(place.finding(ImportOutcome::Changed, column, value, reason));
+    pub fn note(
+        &mut self,
+        location: &RowLocation,
+        column: &str,
+        value: &str,
+        reason: impl Into<String>,
+    ) {
+        self.add(location.finding(ImportOutcome::Changed, column, value, reason));
     }
 
     pub fn skip_table(&mut self, table: &str, reason: impl Into<String>) {
-        let nowhere = Place { table: "", id: String::new() };
+        let nowhere = RowLocation { table: "", id: String::new() };
         let finding = nowhere.finding(ImportOutcome::TableLeftOut, "", "", reason);
         self.add(Finding { table: table.to_owned(), ..finding });
     }

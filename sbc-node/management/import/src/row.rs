@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::str::FromStr;
 
 use crate::columns::{self, AddedCells};
-use crate::report::{Finding, ImportOutcome, Place};
+use crate::report::{Finding, ImportOutcome, RowLocation};
 use crate::source::Cells;
 use crate::text;
 
@@ -94,18 +94,18 @@ impl<'t> Row<'t> {
     }
 
     /// The row's name in the report, for a finding that shows only after the table has been read.
-    pub fn place(&self) -> Place {
+    pub fn location(&self) -> RowLocation {
         let id = match self.id_column().map(|column| self.peek(column)) {
             None | Some("") => format!("row {}", self.position),
             Some(id) => id.to_owned(),
         };
-        Place { table: self.table, id }
+        RowLocation { table: self.table, id }
     }
 
     /// The findings about the row, once its converter has returned `result`.
     pub(crate) fn findings(&self, result: Result<(), Skip>) -> Vec<Finding> {
         let finding = |outcome, skip: Skip| {
-            self.place().finding(outcome, skip.column, self.peek(skip.column), skip.reason)
+            self.location().finding(outcome, skip.column, self.peek(skip.column), skip.reason)
         };
         if let Err(skip) = result {
             return vec![finding(ImportOutcome::RowLeftOut, skip)];
@@ -127,7 +127,7 @@ impl<'t> Row<'t> {
                     (false, _) => "the SBC has nothing that corresponds to this column",
                 };
             // A column that no converter knows may hold a secret, so its value is not shown.
-            findings.push(self.place().finding(ImportOutcome::Changed, column, "", reason));
+            findings.push(self.location().finding(ImportOutcome::Changed, column, "", reason));
         }
         findings
     }

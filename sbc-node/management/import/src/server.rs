@@ -1,7 +1,7 @@
 //! Recognises the program that a database belongs to, and checks the versions of its tables.
 
 use crate::import::Import;
-use crate::report::Place;
+use crate::report::RowLocation;
 
 /// The program that the database belongs to. Some columns of the same name differ in meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -105,8 +105,8 @@ pub(crate) fn check_versions(import: &mut Import<'_>) {
         let newest = if import.server == Server::Kamailio { kamailio } else { opensips };
         if version > newest && import.report.has_rows(table) {
             let reason = format!("the newest known version is {newest}: read by its column names");
-            let place = Place { table, id: String::new() };
-            import.report.note(&place, "version", &version.to_string(), reason);
+            let location = RowLocation { table, id: String::new() };
+            import.report.note(&location, "version", &version.to_string(), reason);
         }
     }
 }

@@ -132,15 +132,15 @@ pub fn run(path: &Path) -> Result<Report, String> {
         for (name, answer) in &file.lookups {
             call.lookups.entry(name.clone()).or_insert_with(|| answer.clone());
         }
-        let (way, faults, errors) = match play(&config, &call) {
-            Ok(outcome) => (way(&outcome), compare(&call.expect, &outcome), outcome.errors),
+        let (call_path, faults, errors) = match play(&config, &call) {
+            Ok(outcome) => (call_path(&outcome), compare(&call.expect, &outcome), outcome.errors),
             Err(error) => (String::new(), vec![error], Vec::new()),
         };
         let verdict = if faults.is_empty() { "ok  " } else { "FAIL" };
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{verdict}  {}", call.name);
-        if !way.is_empty() {
-            let _ = writeln!(text, "      {way}");
+        if !call_path.is_empty() {
+            let _ = writeln!(text, "      {call_path}");
         }
         for fault in &faults {
             let _ = writeln!(text, "      {fault}");
@@ -159,7 +159,7 @@ fn play(config: &Config, call: &Call) -> Result<CallResult, String> {
 }
 
 /// One line with the targets of a call and its result.
-fn way(outcome: &CallResult) -> String {
+fn call_path(outcome: &CallResult) -> String {
     let answer = match outcome.status {
         0 => "no answer".to_owned(),
         status => format!("{status} {}", reason_phrase(status)),

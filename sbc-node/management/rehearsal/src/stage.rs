@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use sbc_cdrs::json;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Keys};
-use sbc_contract::consult::{Findings, Question, Reply};
+use sbc_contract::consult::{Findings, Reply, ServiceQuery};
 use sbc_contract::digest::Algorithm;
 use sbc_contract::guard::Guard;
 use sbc_contract::media::fake::FakeAnchor;
@@ -341,9 +341,7 @@ impl<'c> Stage<'c> {
             }
             Output::KeepPhoneConnection { .. } | Output::Pickup { .. } => None,
             Output::Store { id, wait, .. } => wait.map(|_| Input::Stored { id, replicated: true }),
-            Output::Ask { id, question } => {
-                Some(Input::Answered { id, reply: self.reply(&question) })
-            }
+            Output::Ask { id, query } => Some(Input::Answered { id, reply: self.reply(&query) }),
             Output::Shard { input, .. } => Some(*input),
             Output::FindNode { flow, data, .. } => Some(Input::Here { flow, data }),
             Output::FindUser { id, .. } => {
@@ -424,11 +422,11 @@ impl<'c> Stage<'c> {
     }
 
     /// The answer of a service according to the file.
-    fn reply(&self, question: &Question) -> Reply {
+    fn reply(&self, query: &ServiceQuery) -> Reply {
         let look_up = |name: &str| self.call.lookups.get(name).map(|text| text.as_str().into());
-        match question {
-            Question::LookUp(lookup) => Reply::Found(Ok(look_up(&lookup.name))),
-            Question::Screen(subject) => {
+        match query {
+            ServiceQuery::LookUp(lookup) => Reply::Found(Ok(look_up(&lookup.name))),
+            ServiceQuery::Screen(subject) => {
                 let mut findings = Findings::default();
                 for one in &self.config.services.uses {
                     let found = look_up(&one.lookup)
@@ -436,12 +434,12 @@ impl<'c> Stage<'c> {
                         .and_then(|found: Box<str>| one.what.read(&found));
                     findings.is_portability_known |=
                         one.what == Use::Portability && one.trunks.contains(&subject.trunk);
-                    let place = match one.what {
+                    let slot = match one.what {
                         Use::CallerName => &mut findings.caller_name,
                         Use::Portability => &mut findings.routing_number,
                         Use::Uri => &mut findings.uri,
                     };
-                    *place = found.or(place.take());
+                    *slot = found.or(slot.take());
                 }
                 for wanted in &subject.lookups {
                     findings.answers.extend(wanted.arguments.first().map(|number| LookupAnswer {
@@ -452,10 +450,10 @@ impl<'c> Stage<'c> {
                 }
                 Reply::Screened(findings)
             }
-            Question::Push(_) => Reply::Pushed(false),
-            Question::Line(_) => question.unanswered(),
-            Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Ok(())),
-            Question::Control { application, .. } => {
+            ServiceQuery::Push(_) => Reply::Pushed(false),
+            ServiceQuery::Line(_) => query.unanswered(),
+            ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) => Reply::Credited(Ok(())),
+            ServiceQuery::Control { application, .. } => {
                 let answer = self.call.applications.get(&**application);
                 let document = answer.and_then(|answer| serde_json::to_vec(answer).ok());
                 let targets = &self.config.services.targets;
@@ -470,10 +468,10 @@ impl<'c> Stage<'c> {
     fn learn_names(&mut self) {
         let table = Arc::clone(self.core.routing().table());
         for trunk in table.trunks().filter(|trunk| !trunk.config.users) {
-            for (place, peer) in trunk.config.peers.iter().enumerate() {
+            for (slot, peer) in trunk.config.peers.iter().enumerate() {
                 if peer.ip().is_none() {
                     let target = self.resolve(&peer.resolve_query(trunk.config.interface));
-                    self.core.routing().learn(self.now, trunk, place, &[target]);
+                    self.core.routing().learn(self.now, trunk, slot, &[target]);
                 }
             }
         }

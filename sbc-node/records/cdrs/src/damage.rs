@@ -45,7 +45,7 @@ pub(crate) fn mend(text: &[u8], other: &[u8]) -> Vec<u8> {
     mended
 }
 
-/// Whether `other` has the CDRs of `text` at the same places, as far as it goes, and at least one.
+/// Whether `other` has the CDRs of `text` at the same positions, as far as it goes, and at least one.
 pub(crate) fn has_same_records(text: &[u8], other: &[u8]) -> bool {
     let mut has_one = false;
     let mut start = 0;

@@ -16,7 +16,7 @@ use sbc_contract::call_id::CallId;
 use sbc_contract::grounds::{LimitReached, Unusable};
 use sbc_contract::media::{FaxReport, Mos, Side, SideStats, StreamStats};
 use sbc_contract::passport::Signature;
-use sbc_contract::queues::{QueueOutcome, QueueVisit};
+use sbc_contract::queues::{QueueEntry, QueueOutcome};
 use sbc_contract::script::Vars;
 use sbc_contract::text::Dotted;
 use sbc_contract::{

@@ -1,5 +1,5 @@
 //! The task that reads this node's CDR files and copies again, and repairs their damaged lines while
-//! another node still has them. A repair keeps every line at its place in the file.
+//! another node still has them. A repair keeps every line at its position in the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -250,7 +250,7 @@ mod tests {
     async fn without_a_sound_copy_an_alarm_names_the_file_until_it_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let (a, b) = (Node::start(dir.path(), "a"), Node::start(dir.path(), "b"));
-        // Another file of the same node has sound lines at the same places.
+        // Another file of the same node has sound lines at the same positions.
         fs::write(a.current.with_file_name("cdr.jsonl.2026"), records(1..9)).unwrap();
         fs::write(&a.current, records(11..19)).unwrap();
         spoil(&a.current, 250);

@@ -122,7 +122,7 @@ fn newest(
             *known = sums;
         }
     }
-    newest.into_iter().map(|((place, _), sums)| (place, sums))
+    newest.into_iter().map(|((position, _), sums)| (position, sums))
 }
 
 pub fn curves(_: &pb::CurvesRequest, mut replies: Vec<pb::CurvesReply>) -> pb::CurvesReply {

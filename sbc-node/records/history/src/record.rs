@@ -182,17 +182,17 @@ impl<'a> Record<'a> {
     }
 
     /// The terms that find this call by an id, by the call that it continues, by a trunk at which it
-    /// failed, or by its way through the configuration.
+    /// failed, or by its path through the configuration.
     pub(crate) fn link_terms(&self) -> BTreeSet<String> {
         let mut terms: BTreeSet<String> = self.cdr.ids().map(term::id).collect();
         // A replay must not take a text for a call.
         if self.cdr.sms.is_some() {
             return terms;
         }
-        let way = [self.cdr.a.trunk.as_str(), text(&self.cdr.route), text(&self.cdr.trunk)];
+        let call_path = [self.cdr.a.trunk.as_str(), text(&self.cdr.route), text(&self.cdr.trunk)];
         terms.insert(match &self.cdr.transfer_of {
             Some(call) => term::transfer_of(call),
-            None => CallPath::new(self.cdr.is_answered(), way).term(),
+            None => CallPath::new(self.cdr.is_answered(), call_path).term(),
         });
         terms.extend(self.failed_attempts().map(|attempt| term::error_at(&attempt.trunk)));
         terms.extend(self.cdr.refused_targets().iter().map(|(trunk, _)| term::error_at(trunk)));

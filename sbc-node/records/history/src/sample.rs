@@ -26,7 +26,7 @@ pub(crate) fn rank(key: Key) -> (u64, Key) {
     (key.started_ms % CYCLE_MS, key)
 }
 
-/// The way of a call through the configuration.
+/// The path of a call through the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallPath {
     is_answered: bool,
@@ -35,7 +35,7 @@ pub(crate) struct CallPath {
 }
 
 impl CallPath {
-    /// All terms of ways lie between these two.
+    /// All terms of paths lie between these two.
     pub(crate) const TERMS: (&str, &str) = ("w", "x");
 
     pub(crate) fn new(is_answered: bool, names: [&str; 3]) -> CallPath {
@@ -62,11 +62,11 @@ impl CallPath {
 /// Enough of the calls to pass every trunk and route that any of them passes. Answered calls are
 /// preferred, and then the first ones.
 pub(crate) fn covering<T>(mut calls: Vec<(CallPath, T)>) -> Vec<T> {
-    calls.sort_by_key(|(way, _)| !way.is_answered);
+    calls.sort_by_key(|(call_path, _)| !call_path.is_answered);
     let mut passed = HashSet::new();
-    calls.retain(|(way, _)| {
+    calls.retain(|(call_path, _)| {
         let before = passed.len();
-        passed.extend(way.stations.into_iter().enumerate());
+        passed.extend(call_path.stations.into_iter().enumerate());
         passed.len() > before
     });
     calls.into_iter().map(|(_, call)| call).take(COVERING_MAX).collect()
@@ -75,12 +75,12 @@ pub(crate) fn covering<T>(mut calls: Vec<(CallPath, T)>) -> Vec<T> {
 /// One sample from those of several nodes. No call is in it twice.
 pub(crate) fn join(size: usize, replies: Vec<pb::SampleCallsReply>) -> pb::SampleCallsReply {
     let mut even = Vec::new();
-    let mut ways = Vec::new();
+    let mut call_paths = Vec::new();
     for reply in replies {
         even.extend(reply.even);
-        ways.extend(reply.covering.into_iter().map(|call| (CallPath::of(&call), call)));
+        call_paths.extend(reply.covering.into_iter().map(|call| (CallPath::of(&call), call)));
     }
-    let mut covering = covering(ways);
+    let mut covering = covering(call_paths);
     even.sort_by_cached_key(|call| rank(Key::new(call.started_ms, &call.id)));
     even.dedup_by(|one, other| one.id == other.id);
     // The covering calls take their room from the even sample, unless they are in it.

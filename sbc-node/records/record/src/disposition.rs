@@ -1,6 +1,6 @@
 //! Whether a call was answered, missed or failed.
 
-use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy, QueueOutcome, TextFate};
+use sbc_cdr_words::read::{AttemptCause, DeliveryStatus, EndCause, EndedBy, QueueOutcome};
 
 use crate::record::{Attempt, CallRecord};
 
@@ -44,8 +44,10 @@ impl Disposition {
 impl CallRecord {
     pub fn disposition(&self) -> Disposition {
         if let Some(text) = &self.sms {
-            let has_passed =
-                matches!(text.fate, TextFate::Submitted | TextFate::Delivered | TextFate::Received);
+            let has_passed = matches!(
+                text.fate,
+                DeliveryStatus::Submitted | DeliveryStatus::Delivered | DeliveryStatus::Received
+            );
             return if has_passed { Disposition::Answered } else { Disposition::Failed };
         }
         if self.is_answered() {

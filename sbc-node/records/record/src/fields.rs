@@ -191,7 +191,7 @@ macro_rules! cdr_fields {
             /// An SMS
             Sms(text in CdrText) {
                 /// The outcome of the SMS.
-                fate: TextFate = text.fate.as_str(),
+                fate: DeliveryStatus = text.delivery_status.as_str(),
                 /// Billable segments: those that the SMSC accepted or left unconfirmed. 0 for a
                 /// receipt or an inbound SMS.
                 parts: u32 = text.parts,
@@ -368,20 +368,20 @@ macro_rules! cdr_fields {
             }
 
             /// A wait
-            Queue((visit, wait_ms) in (QueueVisit, u64)) {
+            Queue((entry, wait_ms) in (QueueEntry, u64)) {
                 /// Address of the queue or park slot. After a `fallback` to another queue, the last
                 /// queue.
-                name: String = visit.queue,
+                name: String = entry.queue,
                 /// The caller's waiting time, including the greeting; 0 for the outcome `offer`.
                 wait_ms: u64 = wait_ms,
                 /// The agent or user who answered the caller, or who was rung in an `offer`.
                 /// Otherwise `null`.
-                agent: Option<String> = visit.agent,
+                agent: Option<String> = entry.agent,
                 /// The outcome of the wait.
-                outcome: QueueOutcome = visit.outcome.as_str(),
+                outcome: QueueOutcome = entry.outcome.as_str(),
                 /// Earlier queues that passed the call on without letting it wait. Absent if there
                 /// were none.
-                turned_away: Vec<QueueRefusal> = IfAny(filled(&visit.turned_away)),
+                turned_away: Vec<QueueRefusal> = IfAny(filled(&entry.turned_away)),
             }
 
             /// A queue that has turned a call away

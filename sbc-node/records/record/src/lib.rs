@@ -14,4 +14,4 @@ pub mod story;
 pub use disposition::Disposition;
 pub use record::*;
 pub use sbc_cdr_words::read::*;
-pub use shown::{Place, ShownCall};
+pub use shown::{CallEndpoint, ShownCall};

@@ -1,4 +1,4 @@
-//! The peers that the SBC plays itself: bots, message centres, XMPP servers, queues and park slots.
+//! The peers that the SBC plays itself: bots, SMSCs, XMPP servers, queues and park slots.
 //!
 //! Calls reach them at loopback addresses that no socket has, and queues by a trunk that no configuration
 //! has. CDRs and ladders store these placeholders. Views get the names of this module instead.
@@ -66,7 +66,7 @@ pub fn without_addresses(text: &str) -> Cow<'_, str> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerKind {
     Bot,
-    Centre,
+    Smsc,
     Xmpp,
     Queue,
     Slot,
@@ -77,7 +77,7 @@ impl PeerKind {
     pub fn as_str(self) -> &'static str {
         match self {
             PeerKind::Bot => "bot",
-            PeerKind::Centre => "message centre",
+            PeerKind::Smsc => "message centre",
             PeerKind::Xmpp => "XMPP server",
             PeerKind::Queue => "queue",
             PeerKind::Slot => "slot",
@@ -85,21 +85,20 @@ impl PeerKind {
     }
 
     pub fn named(word: &str) -> Option<PeerKind> {
-        let all =
-            [PeerKind::Bot, PeerKind::Centre, PeerKind::Xmpp, PeerKind::Queue, PeerKind::Slot];
+        let all = [PeerKind::Bot, PeerKind::Smsc, PeerKind::Xmpp, PeerKind::Queue, PeerKind::Slot];
         all.into_iter().find(|kind| kind.as_str() == word)
     }
 
     /// Whether the peer has a trunk of the configuration.
     pub fn is_gateway(self) -> bool {
-        matches!(self, PeerKind::Bot | PeerKind::Centre | PeerKind::Xmpp)
+        matches!(self, PeerKind::Bot | PeerKind::Smsc | PeerKind::Xmpp)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InternalPeer {
     pub kind: PeerKind,
-    /// The trunk of a bot or a centre; the address of a queue or a slot.
+    /// The trunk of a bot or an SMSC; the address of a queue or a slot.
     pub name: String,
     /// The URL or the server, without secrets; empty if it is not known.
     pub server: String,
@@ -146,7 +145,7 @@ impl PeerNames {
         all.insert(peer.name.clone(), peer);
     }
 
-    /// The bot or the centre of a trunk.
+    /// The bot or the SMSC of a trunk.
     pub fn gateway(&self, trunk: &str) -> Option<&InternalPeer> {
         self.gateways.get(trunk)
     }

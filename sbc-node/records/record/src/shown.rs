@@ -10,11 +10,11 @@ use sbc_cdr_words::read::QueueOutcome;
 use crate::peers::{self, InternalPeer, PeerKind, PeerNames, WAITING_ROOM_TRUNK};
 use crate::record::{CallRecord, Side};
 
-/// The status with which a message centre refuses every call.
+/// The status with which an SMSC refuses every call.
 const NOT_A_MESSAGE: u16 = 405;
 
 /// Stories, findings and the history take only this type. It reads as a [`CallRecord`] in which an
-/// internal peer has no address, and a queue no trunk. [`ShownCall::place`] says who is there.
+/// internal peer has no address, and a queue no trunk. [`ShownCall::endpoint`] says who is there.
 #[derive(Clone, Debug)]
 pub struct ShownCall {
     record: CallRecord,
@@ -24,7 +24,7 @@ pub struct ShownCall {
 
 /// One end of a call, or of an attempt. It prints as a part of a sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<'a> {
+pub enum CallEndpoint<'a> {
     /// The trunk is empty for an unknown source.
     Sip {
         trunk: &'a str,
@@ -65,21 +65,21 @@ impl ShownCall {
         if self.has_waited { &[Side::Caller] } else { &Side::BOTH }
     }
 
-    /// The place of a leg or an attempt of this call.
-    pub fn place<'a>(&'a self, trunk: &'a str, peer: Option<SocketAddr>) -> Place<'a> {
+    /// The endpoint of a leg or an attempt of this call.
+    pub fn endpoint<'a>(&'a self, trunk: &'a str, peer: Option<SocketAddr>) -> CallEndpoint<'a> {
         let is_there = |own: &&InternalPeer| match own.kind.is_gateway() {
             true => own.name == trunk,
             false => trunk.is_empty(),
         };
         match self.internal_peers.iter().find(is_there) {
-            Some(internal) if peer.is_none() => Place::Internal(internal),
-            Some(_) | None => Place::Sip { trunk, peer },
+            Some(internal) if peer.is_none() => CallEndpoint::Internal(internal),
+            Some(_) | None => CallEndpoint::Sip { trunk, peer },
         }
     }
 
     /// `None` for the called side of a call that tried no target.
-    pub fn place_of(&self, side: Side) -> Option<Place<'_>> {
-        self.leg(side).map(|leg| self.place(&leg.trunk, leg.peer))
+    pub fn endpoint_of(&self, side: Side) -> Option<CallEndpoint<'_>> {
+        self.leg(side).map(|leg| self.endpoint(&leg.trunk, leg.peer))
     }
 }
 
@@ -108,8 +108,8 @@ fn internal_peers(record: &CallRecord, names: &PeerNames) -> Vec<InternalPeer> {
             && all.iter().all(|it| it.name != trunk)
         {
             let mut attempts = record.attempts.iter().filter(|attempt| attempt.trunk == trunk);
-            let is_centre = attempts.any(|attempt| attempt.status == NOT_A_MESSAGE);
-            let kind = if is_centre { PeerKind::Centre } else { PeerKind::Bot };
+            let is_smsc = attempts.any(|attempt| attempt.status == NOT_A_MESSAGE);
+            let kind = if is_smsc { PeerKind::Smsc } else { PeerKind::Bot };
             all.push(
                 names.gateway(trunk).cloned().unwrap_or_else(|| InternalPeer::new(kind, trunk)),
             );
@@ -166,36 +166,38 @@ fn clear(trunk: &mut String, peer: &mut Option<SocketAddr>) -> bool {
     was_internal
 }
 
-impl<'a> Place<'a> {
+impl<'a> CallEndpoint<'a> {
     /// The name of the trunk, the queue or the slot.
     pub fn name(self) -> &'a str {
         match self {
-            Place::Sip { trunk, .. } => trunk,
-            Place::Internal(peer) => &peer.name,
+            CallEndpoint::Sip { trunk, .. } => trunk,
+            CallEndpoint::Internal(peer) => &peer.name,
         }
     }
 
     /// The address as a ladder has it; empty if there is none.
     pub fn address(self) -> String {
         match self {
-            Place::Sip { peer, .. } => peer.map(|peer| peer.to_string()).unwrap_or_default(),
-            Place::Internal(peer) => peer.address().to_owned(),
+            CallEndpoint::Sip { peer, .. } => peer.map(|peer| peer.to_string()).unwrap_or_default(),
+            CallEndpoint::Internal(peer) => peer.address().to_owned(),
         }
     }
 }
 
 /// `trunk carrier (192.0.2.1:5060)`, `the bot of trunk survey (wss://example.com/)`, `queue 600@example.com`.
-impl fmt::Display for Place<'_> {
+impl fmt::Display for CallEndpoint<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = match self {
-            Place::Sip { trunk: "", .. } => {
+            CallEndpoint::Sip { trunk: "", .. } => {
                 f.write_str("an unknown source").map(|()| self.address())
             }
-            Place::Sip { trunk, .. } => write!(f, "trunk {trunk}").map(|()| self.address()),
-            Place::Internal(InternalPeer { kind, name, server, .. }) if kind.is_gateway() => {
+            CallEndpoint::Sip { trunk, .. } => write!(f, "trunk {trunk}").map(|()| self.address()),
+            CallEndpoint::Internal(InternalPeer { kind, name, server, .. })
+                if kind.is_gateway() =>
+            {
                 write!(f, "the {} of trunk {name}", kind.as_str()).map(|()| server.clone())
             }
-            Place::Internal(room) => return f.write_str(&room.title()),
+            CallEndpoint::Internal(room) => return f.write_str(&room.title()),
         }?;
         if address.is_empty() { Ok(()) } else { write!(f, " ({address})") }
     }

@@ -13,7 +13,7 @@ pub struct RecordingsConfig {
     pub disposal: Disposal,
 }
 
-/// The fate of finished files.
+/// The handling of finished files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Disposal {
     /// They stay in the directory until a limit is reached.

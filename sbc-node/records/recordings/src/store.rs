@@ -82,7 +82,7 @@ pub struct Erased {
     pub error: Option<StoreError>,
 }
 
-/// The places in which this node keeps recordings.
+/// The locations in which this node keeps recordings.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) directory: Directory,

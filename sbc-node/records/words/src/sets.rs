@@ -19,7 +19,7 @@ words! {
 
     /// The fate of an SMS.
     #[derive(Copy)]
-    TextFate -> &'static str {
+    DeliveryStatus -> &'static str {
         /// The SMSC accepted all segments.
         Submitted = "submitted" => "the message centre has taken the text",
         /// The SMSC did not respond to a segment, but may have sent it.

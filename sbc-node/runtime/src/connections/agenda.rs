@@ -19,7 +19,7 @@ struct BucketState {
     foreign: Vec<ConnectionEnds>,
     /// The turns for which this node has had both the address and the foreign row.
     turns: u8,
-    /// The row's place in the queue of rows that may differ from this node's connections.
+    /// The row's position in the queue of rows that may differ from this node's connections.
     outdated: Option<u64>,
 }
 
@@ -27,7 +27,7 @@ struct BucketState {
 #[derive(Default)]
 pub(super) struct Agenda {
     buckets: BTreeMap<ConnectionBucket, BucketState>,
-    last_place: u64,
+    last_position: u64,
 }
 
 impl Agenda {
@@ -42,13 +42,13 @@ impl Agenda {
     /// Counts all rows as removed.
     pub(super) fn forget_rows(&mut self) {
         for state in self.buckets.values_mut() {
-            *state = BucketState { outdated: Some(self.last_place), ..BucketState::default() };
+            *state = BucketState { outdated: Some(self.last_position), ..BucketState::default() };
         }
     }
 
     pub(super) fn outdate(&mut self, bucket: ConnectionBucket) {
-        self.last_place += 1;
-        self.buckets.entry(bucket).or_default().outdated.get_or_insert(self.last_place);
+        self.last_position += 1;
+        self.buckets.entry(bucket).or_default().outdated.get_or_insert(self.last_position);
     }
 
     /// Must be called once a turn, with the addresses that this node has.

@@ -92,7 +92,9 @@ impl Source for ConnectionKeeper {
 impl ConnectionKeeper {
     async fn run(self: Arc<Self>) {
         let own = Arc::clone(&self);
-        self.cluster.items.on_change(CONNECTIONS.prefix.as_bytes(), move |news| own.follow(news));
+        self.cluster
+            .items
+            .on_change(CONNECTIONS.prefix.as_bytes(), move |updates| own.follow(updates));
         // Tickles must not wait for the log, which is busiest after a takeover.
         tokio::join!(self.keep_tickling(), self.keep_writing());
     }

@@ -12,9 +12,9 @@ use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_contract::call_id::CallId;
 use sbc_contract::queues::{
-    Address, AgentChange, CallRef, CallReport, CallState, QueueOrder, QueuePlan,
+    Address, AgentChange, CallRef, CallReport, CallState, QueueCommand, QueuePlan,
 };
-use sbc_contract::{ComponentOrder, Event, WatchReport};
+use sbc_contract::{ComponentCommand, Event, WatchReport};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
@@ -30,7 +30,7 @@ use crate::ports::{Port, WatchedCalls};
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The pause of a node that waits for the cluster's clock.
 const CLOCK_AGAIN: Duration = Duration::from_millis(50);
-/// The wishes and reports of agents that may wait for a turn. Further ones are dropped.
+/// The requests and reports of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
 /// The reason why the state of an agent is not known to have changed.
@@ -112,7 +112,7 @@ impl Queues {
     }
 
     /// Changes the state of an agent, without waiting.
-    pub fn wish(&self, agent: Address, change: AgentChange) {
+    pub fn request_change(&self, agent: Address, change: AgentChange) {
         if self.inbox.has_room() {
             self.inbox.push(Input::Agent(agent, change));
         }
@@ -179,9 +179,9 @@ impl Machine for Task<'_> {
         let own_ms = queues.own_ms();
         // The dispatcher pairs callers after any input, so empty inputs are left out.
         let mut inputs = Vec::new();
-        let news = driver.feed.news();
-        if !news.is_empty() {
-            inputs.push(Input::Rows(news));
+        let updates = driver.feed.updates();
+        if !updates.is_empty() {
+            inputs.push(Input::Rows(updates));
         }
         inputs.extend(others);
         let mut reports = Vec::new();
@@ -196,7 +196,7 @@ impl Machine for Task<'_> {
             inputs.push(Input::Calls(reports));
         }
         dispatcher.handle(now_ms, inputs);
-        // The sweep follows the news, which may show that another node has just adopted a callback.
+        // The sweep follows the updates, which may show that another node has just adopted a callback.
         if Instant::now() >= self.next_sweep {
             self.next_sweep = Instant::now() + SWEEP_EVERY;
             let lost = vanished(&driver.feed, &dispatcher);
@@ -213,20 +213,20 @@ impl Machine for Task<'_> {
     fn carry_out(&mut self, driver: &mut Driver, output: Output) {
         match output {
             Output::Write(write) => driver.feed.write(write),
-            Output::Order(call, order) => {
+            Output::Command(call, command) => {
                 let call = CallId(call.0);
-                let shard = match order {
+                let shard = match command {
                     // A callback has no call on any shard yet, so its id chooses one.
-                    QueueOrder::CallBack(_) | QueueOrder::CallOff => {
+                    QueueCommand::CallBack(_) | QueueCommand::CallOff => {
                         usize::from(call.0.to_le_bytes()[0]).checked_rem(driver.shards().len())
                     }
                     _ => self.queues.calls.shard_of(call),
                 };
                 if let Some(shard) = shard {
-                    driver.order(shard, ComponentOrder::Queue(call, order));
+                    driver.send_command(shard, ComponentCommand::Queue(call, command));
                 }
             }
-            Output::Sign(sign) => driver.order_all(|| ComponentOrder::Sign(sign.clone())),
+            Output::Sign(sign) => driver.command_all(|| ComponentCommand::Sign(sign.clone())),
             Output::Event(event) => telemetry::publish(&self.queues.events, event),
         }
     }
@@ -268,7 +268,7 @@ impl Port for Queues {
                     self.inbox.push(Input::Agents(report.clone()));
                 }
             }
-            Event::Agent { agent, change } => self.wish(agent.clone(), change.clone()),
+            Event::Agent { agent, change } => self.request_change(agent.clone(), change.clone()),
             Event::Cdr(cdr) => self.ended(cdr),
             _ => {}
         }

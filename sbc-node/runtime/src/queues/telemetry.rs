@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sbc_base::metrics::{Sample, Source, number, samples};
 use sbc_contract::Cdr;
 use sbc_contract::call_id::CallId;
-use sbc_contract::queues::{Address, QueueOutcome, QueueVisit};
+use sbc_contract::queues::{Address, QueueEntry, QueueOutcome};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_queues::{AgentState, Dispatcher, QueueEvent};
 
@@ -37,32 +37,32 @@ pub(super) fn publish(events: &EventHub, event: QueueEvent) {
 impl Queues {
     /// Counts and reports a call that has ended, if it has come to a queue or a park slot.
     pub(super) fn ended(&self, cdr: &Cdr) {
-        let Some((visit, wait_ms)) = cdr.queue() else { return };
-        for (queue, outcome) in &visit.turned_away {
-            self.left(cdr, QueueVisit::new(queue.clone(), *outcome), 0);
+        let Some((entry, wait_ms)) = cdr.queue() else { return };
+        for (queue, outcome) in &entry.turned_away {
+            self.left(cdr, QueueEntry::new(queue.clone(), *outcome), 0);
         }
-        if !matches!(visit.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack) {
-            self.left(cdr, visit, wait_ms);
+        if !matches!(entry.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack) {
+            self.left(cdr, entry, wait_ms);
         }
     }
 
-    fn left(&self, cdr: &Cdr, visit: QueueVisit, wait_ms: u64) {
+    fn left(&self, cdr: &Cdr, entry: QueueEntry, wait_ms: u64) {
         self.events.publish("queue.left", || {
             let mut details = vec![
                 ("call", cdr.call.to_string()),
-                ("outcome", visit.outcome.as_str().to_owned()),
+                ("outcome", entry.outcome.as_str().to_owned()),
                 ("wait-ms", wait_ms.to_string()),
             ];
-            details.extend(visit.agent.as_ref().map(|agent| ("agent", agent.to_string())));
-            (visit.queue.to_string(), details)
+            details.extend(entry.agent.as_ref().map(|agent| ("agent", agent.to_string())));
+            (entry.queue.to_string(), details)
         });
         // The wait goes on in another call, and counts with that one.
-        if visit.outcome == QueueOutcome::Transferred {
+        if entry.outcome == QueueOutcome::Transferred {
             return;
         }
-        if self.plan.load().queue(&visit.queue).is_some_and(|queue| !queue.is_slot) {
+        if self.plan.load().queue(&entry.queue).is_some_and(|queue| !queue.is_slot) {
             let mut totals = self.totals.lock();
-            let (callers, waited_ms) = totals.entry((visit.queue, visit.outcome)).or_default();
+            let (callers, waited_ms) = totals.entry((entry.queue, entry.outcome)).or_default();
             *callers += 1;
             *waited_ms += wait_ms;
         }

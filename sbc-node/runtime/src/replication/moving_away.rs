@@ -31,10 +31,10 @@ impl Replication {
         }
         let id = self.handle.id();
         self.await_last_resort().await;
-        let Some(heir) = self.heir() else { return false };
+        let Some(successor) = self.successor() else { return false };
         let hurry_at = Instant::now() + self.cloud_time();
         let moved = tokio::time::timeout(within + self.cloud_time(), async {
-            self.hand_leadership_on(heir).await;
+            self.hand_leadership_on(successor).await;
             if let Err(error) = self.handle.propose_within(Command::drain(id, false), within).await
             {
                 tracing::warn!(%error, "cannot drain");
@@ -54,14 +54,14 @@ impl Replication {
     }
 
     /// Waits until [`Replication::move_away`] has a chance, because a majority or another node is back.
-    pub async fn await_heir(&self) {
+    pub async fn await_successor(&self) {
         let mut look = tokio::time::interval(LOOK_EVERY);
         // A majority that is back needs this time to find the nodes that have died meanwhile.
         let sure_after = self.timing.handover + DECLARED_WITHIN;
         let mut missed_at = Instant::now();
         while missed_at.elapsed() < sure_after {
             look.tick().await;
-            if self.heir().is_none() {
+            if self.successor().is_none() {
                 missed_at = Instant::now();
             }
         }
@@ -89,7 +89,7 @@ impl Replication {
     async fn is_vote_needed(&self) -> bool {
         let status = self.handle.status();
         let (id, voters) = (self.handle.id(), &status.core.voters);
-        if self.heir().is_none() || !voters.contains(&id) || self.taken.is_removed() {
+        if self.successor().is_none() || !voters.contains(&id) || self.taken.is_removed() {
             return false;
         }
         let staying = status.nodes.iter().filter(|(other, node)| {
@@ -111,31 +111,31 @@ impl Replication {
         let has_drained_node = || self.handle.read(|tables| tables.nodes().any(is_drained));
         let until = Instant::now() + LAST_RESORT_WITHIN;
         let may_come = || self.handle.lease_valid() && has_drained_node() && Instant::now() < until;
-        while self.heir().is_none() && may_come() {
+        while self.successor().is_none() && may_come() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
     /// Another node that could take this one's calls now.
-    fn heir(&self) -> Option<NodeId> {
+    fn successor(&self) -> Option<NodeId> {
         let id = self.handle.id();
         // A node that gets no large messages would never learn of the calls.
         let blocked = self.handle.status().core.blocked;
-        let heir = self.handle.read(|tables| {
+        let successor = self.handle.read(|tables| {
             let other = |(other, node): &(NodeId, &sbc_cluster::Node)| {
                 *other != id && node.voter && node.is_eligible() && !blocked.contains(other)
             };
             tables.nodes().find(other).map(|(other, _)| other)
         });
-        heir.filter(|_| self.handle.lease_valid())
+        successor.filter(|_| self.handle.lease_valid())
     }
 
     /// Transfers the leadership first, because losing the leader would cost the others an election.
-    async fn hand_leadership_on(&self, heir: NodeId) {
+    async fn hand_leadership_on(&self, successor: NodeId) {
         let until = Instant::now() + HAND_ON;
         let mut look = tokio::time::interval(LOOK_EVERY);
         if self.handle.status().core.is_leader {
-            self.handle.transfer_leader(heir);
+            self.handle.transfer_leader(successor);
         }
         while self.handle.status().core.leader.is_none_or(|leader| leader == self.handle.id())
             && Instant::now() < until

@@ -49,16 +49,21 @@ struct Unchecked {
     added: Notify,
 }
 
-/// The fate of the data of a missing user.
+/// The retention of the data of a missing user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Retention {
     Waits,
     Restored,
     Forgotten,
 }
 
 /// `present` is the owner that the address has at this node now, `record` the one in the cluster.
-fn fate(absent: Owner, present: Option<Owner>, record: Option<Owner>, now_ms: u64) -> Fate {
+fn retention(
+    absent: Owner,
+    present: Option<Owner>,
+    record: Option<Owner>,
+    now_ms: u64,
+) -> Retention {
     let is_old = |since_ms| now_ms.saturating_sub(since_ms) > ABSENCE_MAX_MS;
     // The owner that another node has: the data is that user's.
     let elsewhere = record.filter(|record| record.absent_since_ms.is_none());
@@ -66,12 +71,12 @@ fn fate(absent: Owner, present: Option<Owner>, record: Option<Owner>, now_ms: u6
         absent.credentials == Some(hash) || elsewhere.is_some_and(|r| r.credentials == Some(hash))
     };
     match present {
-        Some(owner) if owner.credentials.is_some_and(owns_data) => Fate::Restored,
-        Some(_) => Fate::Forgotten,
+        Some(owner) if owner.credentials.is_some_and(owns_data) => Retention::Restored,
+        Some(_) => Retention::Forgotten,
         None if elsewhere.is_none() && absent.absent_since_ms.is_some_and(is_old) => {
-            Fate::Forgotten
+            Retention::Forgotten
         }
-        None => Fate::Waits,
+        None => Retention::Waits,
     }
 }
 
@@ -96,10 +101,10 @@ pub fn next_record(config: &Config, aor: &str, record: Owner) -> Option<Owner> {
         let is_missed = record.credentials.is_some() || registrar.rules_out(&user);
         return present.or(Some(Owner { absent_since_ms: is_missed.then(unix_ms), ..record }));
     }
-    match fate(record, present, None, unix_ms()) {
-        Fate::Waits => Some(record),
-        Fate::Restored => present,
-        Fate::Forgotten => None,
+    match retention(record, present, None, unix_ms()) {
+        Retention::Waits => Some(record),
+        Retention::Restored => present,
+        Retention::Forgotten => None,
     }
 }
 
@@ -155,19 +160,21 @@ impl Users {
         self.absences.owners.lock().retain(|aor, absent| {
             let now_ms = now_in_clock(absent.clock_offset_ms);
             // With a user directory, the user may exist without an entry.
-            let fate = match registrar.needs_entry(&UserId::new(&**aor)) {
-                true => fate(*absent, owner_in(config, aor), records.get(&**aor).copied(), now_ms),
-                false => Fate::Restored,
+            let retention = match registrar.needs_entry(&UserId::new(&**aor)) {
+                true => {
+                    retention(*absent, owner_in(config, aor), records.get(&**aor).copied(), now_ms)
+                }
+                false => Retention::Restored,
             };
-            match fate {
-                Fate::Waits => {}
-                Fate::Restored => {
+            match retention {
+                Retention::Waits => {}
+                Retention::Restored => {
                     registrar.settings.set_absent(aor, false);
                     self.settings_changed.notify_one();
                 }
-                Fate::Forgotten => forgotten.push(aor.clone()),
+                Retention::Forgotten => forgotten.push(aor.clone()),
             }
-            fate == Fate::Waits
+            retention == Retention::Waits
         });
         for aor in &forgotten {
             records.remove(aor);
@@ -359,16 +366,16 @@ mod tests {
         let present =
             |credentials| Some(Owner { credentials, absent_since_ms: None, clock_offset_ms: None });
         for (left_with, now, now_ms, expected) in [
-            (Some(1), present(Some(1)), 5, Fate::Restored),
-            (Some(1), present(Some(2)), 5, Fate::Forgotten),
-            (Some(1), present(None), 5, Fate::Forgotten),
-            (None, present(None), 5, Fate::Forgotten),
-            (Some(1), None, 5, Fate::Waits),
-            (Some(1), None, 6 + ABSENCE_MAX_MS, Fate::Forgotten),
+            (Some(1), present(Some(1)), 5, Retention::Restored),
+            (Some(1), present(Some(2)), 5, Retention::Forgotten),
+            (Some(1), present(None), 5, Retention::Forgotten),
+            (None, present(None), 5, Retention::Forgotten),
+            (Some(1), None, 5, Retention::Waits),
+            (Some(1), None, 6 + ABSENCE_MAX_MS, Retention::Forgotten),
         ] {
             let absent =
                 Owner { credentials: left_with, absent_since_ms: Some(5), clock_offset_ms: None };
-            assert_eq!(fate(absent, now, None, now_ms), expected, "{left_with:?} {now:?}");
+            assert_eq!(retention(absent, now, None, now_ms), expected, "{left_with:?} {now:?}");
         }
     }
 
@@ -381,9 +388,9 @@ mod tests {
         };
         let (absent, next) = (owner(1, Some(5)), Some(owner(2, None)));
         let late = 6 + ABSENCE_MAX_MS;
-        assert_eq!(fate(absent, None, Some(owner(1, None)), late), Fate::Waits);
-        assert_eq!(fate(absent, None, Some(absent), late), Fate::Forgotten);
-        assert_eq!(fate(absent, next, next, 5), Fate::Restored);
-        assert_eq!(fate(absent, next, Some(owner(1, None)), 5), Fate::Forgotten);
+        assert_eq!(retention(absent, None, Some(owner(1, None)), late), Retention::Waits);
+        assert_eq!(retention(absent, None, Some(absent), late), Retention::Forgotten);
+        assert_eq!(retention(absent, next, next, 5), Retention::Restored);
+        assert_eq!(retention(absent, next, Some(owner(1, None)), 5), Retention::Forgotten);
     }
 }

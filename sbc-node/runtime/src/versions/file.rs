@@ -14,7 +14,7 @@ use crate::prepare::refused;
 use crate::sources::{FileSections, NodeFile, Shared, Sources, bundle_of, follows_cluster};
 
 /// The most keys that a refusal names.
-const PLACES_MAX: usize = 3;
+const LOCATIONS_MAX: usize = 3;
 
 /// The treatment of a file whose shared sections were edited.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub(super) fn load_as_version<'a>(
 }
 
 /// The line of a problem is shown with the name of one file, which holds the documents `within`. So
-/// the problems of other documents get their place in their text.
+/// the problems of other documents get their location in their text.
 fn for_file(problems: Vec<Problem>, within: &[Document]) -> Vec<Problem> {
     let placed = |problem: Problem| match within.contains(&problem.document) {
         true => problem,
@@ -157,14 +157,17 @@ fn load_version(
 }
 
 fn not_reloadable(old: &str, new: &str, path: &Path) -> String {
-    let mut places = documents::shared_changes(old, new);
-    if places.len() > PLACES_MAX {
-        let more = format!("and {} more", places.len() - PLACES_MAX);
-        places.truncate(PLACES_MAX);
-        places.push(more);
+    let mut locations = documents::shared_changes(old, new);
+    if locations.len() > LOCATIONS_MAX {
+        let more = format!("and {} more", locations.len() - LOCATIONS_MAX);
+        locations.truncate(LOCATIONS_MAX);
+        locations.push(more);
     }
-    let what =
-        if places.is_empty() { "a file that they name".to_owned() } else { places.join(", ") };
+    let what = if locations.is_empty() {
+        "a file that they name".to_owned()
+    } else {
+        locations.join(", ")
+    };
     format!(
         "the cluster keeps the shared sections, and a reload does not change them ({what}): run \
          `sbcctl config apply {path}` or remove them from the file, and reload again. `apply` discards \

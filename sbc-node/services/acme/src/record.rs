@@ -62,11 +62,11 @@ pub(crate) struct Issued {
     pub(crate) renew_at_ms: u64,
     /// The window from which `renew_at_ms` was drawn.
     pub(crate) window: Option<Window>,
-    /// The time of the next question about the window.
+    /// The time of the next query about the window.
     pub(crate) ask_at_ms: u64,
-    /// The questions in a row that have met a passing fault.
-    #[serde(default)]
-    pub(crate) failed_questions: u32,
+    /// The queries in a row that have met a passing fault.
+    #[serde(rename = "failed_questions", default)]
+    pub(crate) failed_queries: u32,
 }
 
 /// The time in which the authority wishes the renewal (RFC 9773).

@@ -22,8 +22,8 @@ const BACKOFF_MAX_MS: u64 = 6 * HOUR_MS;
 const BACKOFF_URGENT_MS: u64 = 10 * SECOND_MS;
 /// The back-off is at most this part of the life, so the last third has room for eight attempts.
 const BACKOFF_DIVISOR: u64 = 24;
-/// The quick repetitions of a question about the window.
-const QUESTION_RETRIES_MAX: u32 = 5;
+/// The quick repetitions of a query about the window.
+const QUERY_RETRIES_MAX: u32 = 5;
 /// In this last part of its life, a certificate does not wait for a limit that another one has met.
 const LAST_PART_DIVISOR: u64 = 6;
 
@@ -40,7 +40,7 @@ impl Issued {
             renew_at_ms: now_ms + (life_ms / 3 * 2).max(PAUSE_MIN_MS),
             window: None,
             ask_at_ms: now_ms,
-            failed_questions: 0,
+            failed_queries: 0,
         }
     }
 
@@ -63,19 +63,19 @@ impl Issued {
         self.window = Some(window);
     }
 
-    /// Plans the next question about the window (RFC 9773 §4.3).
+    /// Plans the next query about the window (RFC 9773 §4.3).
     pub(crate) fn ask_again(&mut self, retry_after_ms: Option<u64>, now_ms: u64) {
         self.ask_at_ms = now_ms + retry_after_ms.unwrap_or(6 * HOUR_MS).clamp(HOUR_MS, DAY_MS);
-        self.failed_questions = 0;
+        self.failed_queries = 0;
     }
 
     /// Plans it after a passing fault: a back-off with few tries (RFC 9773 §4.3.3).
     pub(crate) fn ask_again_soon(&mut self, now_ms: u64) {
-        if self.failed_questions >= QUESTION_RETRIES_MAX {
+        if self.failed_queries >= QUERY_RETRIES_MAX {
             return self.ask_again(None, now_ms);
         }
-        self.ask_at_ms = now_ms + (MINUTE_MS << self.failed_questions);
-        self.failed_questions += 1;
+        self.ask_at_ms = now_ms + (MINUTE_MS << self.failed_queries);
+        self.failed_queries += 1;
     }
 }
 

@@ -121,8 +121,8 @@ impl Ledger {
         self.delete_all(&format!("{CERTIFICATES}{id}/")).await
     }
 
-    async fn delete_all(&self, folder: &str) -> Result<(), String> {
-        for (name, _) in self.store.list(folder) {
+    async fn delete_all(&self, key_prefix: &str) -> Result<(), String> {
+        for (name, _) in self.store.list(key_prefix) {
             self.store.delete(name).await?;
         }
         Ok(())
@@ -201,17 +201,18 @@ impl Ledger {
 
     async fn write(
         &self,
-        folder: String,
+        key_prefix: String,
         Successor { of, term }: Successor,
         value: &(impl Serialize + Sync),
     ) -> Result<(), String> {
         if self.store.term() != Some(term) {
             return Err("this node no longer leads".to_owned());
         }
-        let name = format!("{folder}{:016x}-{term:016x}", of.saturating_add(1));
+        let name = format!("{key_prefix}{:016x}-{term:016x}", of.saturating_add(1));
         let value = serde_json::to_vec(value).map_err(|error| error.to_string())?;
         self.store.put(name.clone(), value, None).await?;
-        for (old, _) in self.store.list(&folder).into_iter().filter(|(other, _)| *other < name) {
+        for (old, _) in self.store.list(&key_prefix).into_iter().filter(|(other, _)| *other < name)
+        {
             // If this fails, the next write deletes it.
             if self.store.delete(old).await.is_err() {
                 break;

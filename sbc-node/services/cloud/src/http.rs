@@ -9,7 +9,7 @@ use sbc_base::redact;
 use sbc_http::{Endpoint, HttpResponse, Service, Url};
 use serde::{Deserialize, Serialize};
 
-use crate::provider::{Failure, Group, Notes, Operation, Place, Provider};
+use crate::provider::{Failure, Group, GroupLocation, Notes, Operation, Provider};
 
 const UNTRIED: &str = "not tried: the event assign, which would move an address";
 
@@ -86,18 +86,18 @@ impl Http {
         Ok(response)
     }
 
-    async fn query(&self, group: &Group) -> Result<Place, Failure> {
-        self.place(&self.post(Event::Query, group, None).await?.body)
+    async fn query(&self, group: &Group) -> Result<GroupLocation, Failure> {
+        self.locate_group(&self.post(Event::Query, group, None).await?.body)
     }
 
-    fn place(&self, body: &[u8]) -> Result<Place, Failure> {
+    fn locate_group(&self, body: &[u8]) -> Result<GroupLocation, Failure> {
         let Ok(Location { node }) = serde_json::from_slice(body) else {
             return Err(Failure::new("the answer to a query is not {\"node\": NAME}"));
         };
         Ok(match node.as_deref() {
-            Some(node) if node == self.node => Place::Here,
-            None | Some("") => Place::elsewhere("no node"),
-            Some(node) => Place::elsewhere(&self.without_credentials(node)),
+            Some(node) if node == self.node => GroupLocation::Here,
+            None | Some("") => GroupLocation::elsewhere("no node"),
+            Some(node) => GroupLocation::elsewhere(&self.without_credentials(node)),
         })
     }
 
@@ -112,7 +112,7 @@ impl Provider for Http {
         Box::pin(async move { self.post(Event::Assign, group, Some(index)).await.map(drop) })
     }
 
-    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, Place> {
+    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, GroupLocation> {
         Box::pin(self.query(group))
     }
 
@@ -180,7 +180,7 @@ mod tests {
         assert!(headers["sbc-signature"].to_str().unwrap().contains(",v1="));
         assert_eq!(http.check(&[group()]).await, Ok(vec![UNTRIED.to_owned()]));
         assert!(requests.recv().await.unwrap().1.contains(r#""event":"query""#));
-        assert_eq!(http.locate(&group()).await, Ok(Place::Here));
+        assert_eq!(http.locate(&group()).await, Ok(GroupLocation::Here));
     }
 
     #[tokio::test]
@@ -205,11 +205,14 @@ mod tests {
     #[test]
     fn only_its_own_name_tells_a_node_that_the_group_is_here() {
         let http = provider("http://127.0.0.1/".to_owned());
-        assert_eq!(http.place(br#"{"node": null}"#), Ok(Place::elsewhere("no node")));
+        assert_eq!(
+            http.locate_group(br#"{"node": null}"#),
+            Ok(GroupLocation::elsewhere("no node"))
+        );
         proptest!(|(name in "n1|n2|\\PC{0,4}", noise in prop::collection::vec(any::<u8>(), 0..40))| {
-            let place = http.place(json!({ "node": name }).to_string().as_bytes());
-            prop_assert_eq!(place == Ok(Place::Here), name == "n1");
-            prop_assert_ne!(http.place(&noise), Ok(Place::Here));
+            let location = http.locate_group(json!({ "node": name }).to_string().as_bytes());
+            prop_assert_eq!(location == Ok(GroupLocation::Here), name == "n1");
+            prop_assert_ne!(http.locate_group(&noise), Ok(GroupLocation::Here));
         });
     }
 }

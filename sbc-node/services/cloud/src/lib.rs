@@ -10,5 +10,7 @@ mod routing;
 pub mod steward;
 
 pub use config::{AwsConfig, CloudConfig, ProviderConfig};
-pub use provider::{Address, Failure, Group, IsWanted, Node, Notes, Operation, Place, Provider};
+pub use provider::{
+    Address, Failure, Group, GroupLocation, IsWanted, Node, Notes, Operation, Provider,
+};
 pub use routing::{Peers, check_return_paths};

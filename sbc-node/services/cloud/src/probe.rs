@@ -1,7 +1,7 @@
 //! The provider `probe`: a load balancer asks each node whether it wants the packets of a group.
 //!
 //! `GET /groups/N` is answered with 200 by a node that should get them, and with 503 by the others.
-//! The balancer never says what it has decided, so its questions are the only sign of that.
+//! The balancer never says what it has decided, so its queries are the only sign of that.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::provider::{Failure, Group, IsWanted, Notes, Operation, Place, Provider};
+use crate::provider::{Failure, Group, GroupLocation, IsWanted, Notes, Operation, Provider};
 use crate::routing::admit_probes;
 
 /// The time from the first 200 until a balancer counts this node as healthy. A number of answers says
@@ -27,22 +27,22 @@ use crate::routing::admit_probes;
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 /// A balancer that has not asked for this time has forgotten this node.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The time that a check waits for a question, so that a node that has just started passes.
+/// The time that a check waits for a query, so that a node that has just started passes.
 const CHECK_TIME: Duration = Duration::from_secs(8);
 const LIMITS: Limits =
     Limits { server: "probe", connections_max: 256, wait_max: Duration::from_secs(5) };
 const HEAD_BYTES_MAX: usize = 8_192;
 const UNTRIED: &str = "not tried: whether the load balancer passes on more than its probes";
 
-/// The questions about one group.
+/// The queries about one group.
 #[derive(Clone, Copy, Default)]
-struct Questions {
+struct QueryTimes {
     last: Option<Instant>,
     /// The time of the first 200 since the last other answer.
     accepted_since: Option<Instant>,
 }
 
-impl Questions {
+impl QueryTimes {
     fn are_recent(&self, now: Instant) -> bool {
         self.last.is_some_and(|last| now.saturating_duration_since(last) < SILENCE_MAX)
     }
@@ -53,14 +53,14 @@ impl Questions {
         self.last = Some(now);
     }
 
-    fn place(&self, now: Instant, group: u32) -> Result<Place, Failure> {
+    fn locate_group(&self, now: Instant, group: u32) -> Result<GroupLocation, Failure> {
         if !self.are_recent(now) {
             return Err(not_asked(group));
         }
         Ok(if self.accepted_since.is_some_and(|since| now >= since + HEALTHY_AFTER) {
-            Place::Here
+            GroupLocation::Here
         } else {
-            Place::elsewhere("the former machine")
+            GroupLocation::elsewhere("the former machine")
         })
     }
 }
@@ -72,7 +72,7 @@ fn not_asked(group: u32) -> Failure {
 struct Answers {
     is_wanted: IsWanted,
     /// It has the configured groups only.
-    questions: watch::Sender<BTreeMap<u32, Questions>>,
+    queries: watch::Sender<BTreeMap<u32, QueryTimes>>,
 }
 
 /// See the [module](self).
@@ -109,8 +109,8 @@ impl Probe {
             tracing::warn!(%error, "cannot answer probes at the floating addresses of other nodes");
         }
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let questions = groups.iter().map(|group| (group.number, Questions::default())).collect();
-        let answers = Arc::new(Answers { is_wanted, questions: watch::Sender::new(questions) });
+        let queries = groups.iter().map(|group| (group.number, QueryTimes::default())).collect();
+        let answers = Arc::new(Answers { is_wanted, queries: watch::Sender::new(queries) });
         let router =
             Router::new().route("/groups/{group}", get(answer)).with_state(Arc::clone(&answers));
         let server = Server {
@@ -138,16 +138,16 @@ impl Probe {
         }
     }
 
-    async fn wait_for_questions(&self, groups: &[Group]) -> Result<(), Failure> {
-        let unasked = |all: &BTreeMap<u32, Questions>| {
+    async fn wait_for_queries(&self, groups: &[Group]) -> Result<(), Failure> {
+        let unasked = |all: &BTreeMap<u32, QueryTimes>| {
             let is_asked =
                 |number: &u32| all.get(number).is_some_and(|one| one.are_recent(Instant::now()));
             groups.iter().map(|group| group.number).find(|number| !is_asked(number))
         };
-        let mut questions = self.answers.questions.subscribe();
+        let mut queries = self.answers.queries.subscribe();
         // The result is read from the table.
-        let _ = timeout(CHECK_TIME, questions.wait_for(|all| unasked(all).is_none())).await;
-        unasked(&questions.borrow()).map_or(Ok(()), |group| Err(not_asked(group)))
+        let _ = timeout(CHECK_TIME, queries.wait_for(|all| unasked(all).is_none())).await;
+        unasked(&queries.borrow()).map_or(Ok(()), |group| Err(not_asked(group)))
     }
 }
 
@@ -158,18 +158,18 @@ impl Drop for Probe {
 }
 
 async fn answer(State(answers): State<Arc<Answers>>, Path(group): Path<u32>) -> StatusCode {
-    if !answers.questions.borrow().contains_key(&group) {
+    if !answers.queries.borrow().contains_key(&group) {
         return StatusCode::NOT_FOUND;
     }
     let is_wanted = (answers.is_wanted)(group);
     answers
-        .questions
+        .queries
         .send_modify(|all| all.entry(group).or_default().answer(Instant::now(), is_wanted));
     if is_wanted { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
 impl Provider for Probe {
-    /// The next question of the balancer gets the new answer.
+    /// The next query of the balancer gets the new answer.
     fn assign<'a>(&'a self, group: &'a Group, _: u64) -> Operation<'a, ()> {
         Box::pin(async move {
             self.admit(std::slice::from_ref(group)).await;
@@ -177,17 +177,17 @@ impl Provider for Probe {
         })
     }
 
-    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, Place> {
-        let questions = self.answers.questions.borrow().get(&group.number).copied();
+    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, GroupLocation> {
+        let queries = self.answers.queries.borrow().get(&group.number).copied();
         Box::pin(std::future::ready(
-            questions.unwrap_or_default().place(Instant::now(), group.number),
+            queries.unwrap_or_default().locate_group(Instant::now(), group.number),
         ))
     }
 
     fn check<'a>(&'a self, groups: &'a [Group]) -> Operation<'a, Notes> {
         Box::pin(async move {
             self.admit(groups).await;
-            self.wait_for_questions(groups).await?;
+            self.wait_for_queries(groups).await?;
             Ok(vec![UNTRIED.to_owned()])
         })
     }
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn a_group_is_here_after_ten_seconds_of_200_however_many_probers_ask() {
-        let (mut questions, begin) = (Questions::default(), Instant::now());
-        assert_eq!(questions.place(begin, 1), Err(not_asked(1)));
+        let (mut queries, begin) = (QueryTimes::default(), Instant::now());
+        assert_eq!(queries.locate_group(begin, 1), Err(not_asked(1)));
         let at = |second| begin + Duration::from_secs(second);
         for (second, is_wanted, is_here) in [
             (0, true, false),
@@ -218,10 +218,14 @@ mod tests {
             (22, true, true),
             (82, true, false),
         ] {
-            (0..10).for_each(|_| questions.answer(at(second), is_wanted));
-            assert_eq!(questions.place(at(second), 1) == Ok(Place::Here), is_here, "{second}");
+            (0..10).for_each(|_| queries.answer(at(second), is_wanted));
+            assert_eq!(
+                queries.locate_group(at(second), 1) == Ok(GroupLocation::Here),
+                is_here,
+                "{second}"
+            );
         }
-        assert_eq!(questions.place(at(82) + SILENCE_MAX, 1), Err(not_asked(1)));
+        assert_eq!(queries.locate_group(at(82) + SILENCE_MAX, 1), Err(not_asked(1)));
     }
 
     /// The balancer is in a namespace of its own, and sends the packets of `floating` to the node.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use sbc_base::printable;
 
-/// The longest text of a [`Failure`] or of [`Place::Elsewhere`], in characters.
+/// The longest text of a [`Failure`] or of [`GroupLocation::Elsewhere`], in characters.
 const WORDS_MAX: usize = 200;
 
 /// A floating address.
@@ -33,17 +33,17 @@ pub struct Group {
 
 /// The machine to which the cloud delivers the packets of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum GroupLocation {
     /// This one, for every address of the group.
     Here,
-    /// The cloud's name of another machine, or of none. Made by [`Place::elsewhere`].
+    /// The cloud's name of another machine, or of none. Made by [`GroupLocation::elsewhere`].
     Elsewhere(String),
 }
 
-impl Place {
+impl GroupLocation {
     /// `name` completes "the cloud delivers to …": `sbc-2`, `eni-0a1b`, `no machine`.
-    pub fn elsewhere(name: &str) -> Place {
-        Place::Elsewhere(words(name))
+    pub fn elsewhere(name: &str) -> GroupLocation {
+        GroupLocation::Elsewhere(words(name))
     }
 }
 
@@ -106,7 +106,7 @@ pub trait Provider: Send + Sync {
     fn assign<'a>(&'a self, group: &'a Group, index: u64) -> Operation<'a, ()>;
 
     /// Reads where the cloud delivers a group. Called every second during a move, later every minute.
-    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, Place>;
+    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, GroupLocation>;
 
     /// Finds out whether this machine could take these groups, and moves nothing. Called at the start
     /// and every minute, so it is also the place to keep credentials and ids ready.
@@ -120,6 +120,9 @@ mod tests {
     #[test]
     fn the_words_of_a_cloud_are_one_short_line() {
         assert_eq!(Failure::new(" no\r\n\u{1b}[2J ").to_string(), "no  .[2J");
-        assert_eq!(Place::elsewhere(&"é".repeat(999)), Place::Elsewhere("é".repeat(WORDS_MAX)));
+        assert_eq!(
+            GroupLocation::elsewhere(&"é".repeat(999)),
+            GroupLocation::Elsewhere("é".repeat(WORDS_MAX))
+        );
     }
 }

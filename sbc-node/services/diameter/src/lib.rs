@@ -64,7 +64,7 @@ pub struct TlsConfig {
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// A peer, as the choice of a request's way needs it.
+/// A peer, as the choice of a request's path needs it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
     /// `HOST:PORT`, as configured.

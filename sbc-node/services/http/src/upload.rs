@@ -69,7 +69,7 @@ async fn unchanged(patience: Duration, mut look: impl FnMut() -> Option<u64>) {
     }
 }
 
-/// The place of the counter in `tcp_info`. Only that much is read, since older kernels lack the rest.
+/// The position of the counter in `tcp_info`. Only that much is read, since older kernels lack the rest.
 const ACKNOWLEDGED: usize = offset_of!(libc::tcp_info, tcpi_bytes_acked) / size_of::<u64>();
 sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, [u64; ACKNOWLEDGED + 1]);
 

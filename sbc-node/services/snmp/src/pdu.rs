@@ -105,7 +105,7 @@ pub(crate) enum Body {
     Malformed,
 }
 
-/// The stream has no PDU at this place, so the next one cannot be found either.
+/// The stream has no PDU at this position, so the next one cannot be found either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NotAgentx;
 

@@ -47,20 +47,20 @@ impl View {
         View { tables }
     }
 
-    /// Each column's OID, its place in a row, and the rows.
+    /// Each column's OID, its position in a row, and the rows.
     fn columns(&self) -> impl Iterator<Item = (&[u32], usize, &[Row])> {
         self.tables.iter().flat_map(|table| {
             let columns = table.columns.iter().enumerate();
-            columns.map(|(place, oid)| (oid.as_slice(), place, table.rows.as_slice()))
+            columns.map(|(position, oid)| (oid.as_slice(), position, table.rows.as_slice()))
         })
     }
 
     /// RFC 2741 §7.2.3.1.
     pub(crate) fn get(&self, oid: &[u32]) -> &Value {
-        for (column, place, rows) in self.columns() {
+        for (column, position, rows) in self.columns() {
             let Some(wanted) = oid.strip_prefix(column) else { continue };
             return match rows.binary_search_by(|(index, _)| index.as_slice().cmp(wanted)) {
-                Ok(row) => &rows[row].1[place],
+                Ok(row) => &rows[row].1[position],
                 Err(_) => &Value::NoSuchInstance,
             };
         }
@@ -70,7 +70,7 @@ impl View {
     /// The first instance within `range` (RFC 2741 §7.2.3.2).
     pub(crate) fn next(&self, range: &SearchRange) -> Option<(Oid, &Value)> {
         let start = range.start.as_slice();
-        let (oid, value) = self.columns().find_map(|(column, place, rows)| {
+        let (oid, value) = self.columns().find_map(|(column, position, rows)| {
             let skipped = match start.strip_prefix(column) {
                 Some(from) if range.includes_start => rows.partition_point(|row| *row.0 < *from),
                 Some(from) => rows.partition_point(|row| *row.0 <= *from),
@@ -78,7 +78,7 @@ impl View {
                 None => return None,
             };
             let (index, values) = rows.get(skipped)?;
-            Some(([column, index].concat(), &values[place]))
+            Some(([column, index].concat(), &values[position]))
         })?;
         (range.end.is_empty() || oid < range.end).then_some((oid, value))
     }

@@ -176,7 +176,7 @@ impl Row {
         }
     }
 
-    /// The place of the first column with this name.
+    /// The position of the first column with this name.
     pub fn position(&self, name: &str) -> Option<usize> {
         match &self.0 {
             Cells::Postgres(row) => row.position(name),

@@ -1,4 +1,4 @@
-//! Finds the places of values in a statement, outside its quotes and comments.
+//! Finds the positions of values in a statement, outside its quotes and comments.
 
 use std::ops::Range;
 

@@ -24,7 +24,7 @@
 //! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
 //! | `service` | the public interface for the services of a call, which are crates of their own |
 //! | `parts.rs` | the borrowers, each with the parts of a call that its operations change |
-//! | `view.rs` | the read-only view of a call, and the orders of features |
+//! | `view.rs` | the read-only view of a call, and the commands of features |
 //! | `offer_answer` | the media session and its SDP: offers, answers, encryption, DTMF, transcoding |
 //! | `message` | the content of our messages: topology hiding, identities, next hops |
 //! | `env` | the state that the calls of a shard share |
@@ -81,7 +81,7 @@ mod queues {
     };
     // The queue entry in a call's replicated record and in its CDR.
     pub(crate) use sbc_contract::queues::{
-        CallRef, ContextHeader, InheritedPlace, QueueOutcome, QueueVisit,
+        CallRef, ContextHeader, InheritedPosition, QueueEntry, QueueOutcome,
     };
 }
 
@@ -104,7 +104,7 @@ pub use message::wire::routes_in;
 pub use outside::cache;
 pub use recording::Recordings;
 pub use reginfo::ended_identities;
-pub use restore::standby_orders;
+pub use restore::standby_settings;
 pub use setup::users;
 pub use summary::summarise;
 pub use takeover::census::census;

@@ -26,8 +26,8 @@ impl Replicator<'_> {
         mark_unsettled(call, [&mut record.a, &mut record.b]);
         record.answered_ms = call.facts.answered_ms().unwrap_or(call.facts.started_ms());
         record.ends_by_ms = call.facts.ends_by_ms();
-        for (side, place) in Side::BOTH.into_iter().zip(&mut record.sides) {
-            *place = side_record(call, cx, side);
+        for (side, slot) in Side::BOTH.into_iter().zip(&mut record.sides) {
+            *slot = side_record(call, cx, side);
         }
         record
     }

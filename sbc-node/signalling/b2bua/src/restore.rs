@@ -8,7 +8,7 @@ pub(crate) mod side;
 use bytes::Bytes;
 
 pub(crate) use self::leg::{group_here, knows_our_contact, leg_record, restored_leg, unseen_ok};
-pub use self::media::standby_orders;
+pub use self::media::standby_settings;
 pub(crate) use self::media::{bind_side, renew_sdp, stream_records};
 pub(crate) use self::services::services_record;
 use crate::contract::ReplicatedAnswer;

@@ -5,7 +5,7 @@ use super::offer_answer::answer::codecs_of;
 use super::offer_answer::formats;
 use super::view::CallView;
 use crate::contract::{CallState, CallSummary, CdrLeg, LegSummary};
-use crate::queues::{QueueOutcome, QueueVisit};
+use crate::queues::{QueueEntry, QueueOutcome};
 use crate::redact;
 
 /// The call as it is now.
@@ -56,15 +56,15 @@ pub fn summarise(call: CallView<'_>) -> CallSummary {
     }
 }
 
-fn queue(call: CallView<'_>) -> Option<QueueVisit> {
-    let visit = call.facts.billing().queue.as_deref();
+fn queue(call: CallView<'_>) -> Option<QueueEntry> {
+    let entry = call.facts.billing().queue.as_deref();
     let Some(room) = call.waiting_room() else {
-        return visit.filter(|_| call.is_offer()).cloned();
+        return entry.filter(|_| call.is_offer()).cloned();
     };
-    // The visit still names an agent that has not answered.
+    // The queue entry still names an agent that has not answered.
     let is_calling = call.phase.transfer().is_some();
-    let agent = visit.filter(|_| is_calling).and_then(|visit| visit.agent.clone());
-    Some(QueueVisit { agent, ..QueueVisit::new(room.user.as_ref()?.into(), QueueOutcome::Other) })
+    let agent = entry.filter(|_| is_calling).and_then(|entry| entry.agent.clone());
+    Some(QueueEntry { agent, ..QueueEntry::new(room.user.as_ref()?.into(), QueueOutcome::Other) })
 }
 
 fn leg(leg: &Leg, answered: &[String]) -> LegSummary {

@@ -1,7 +1,7 @@
 //! The interface between a call and its features: recording, BLF, media services and replication.
 //!
 //! A feature keeps its own state and reads the call through [`CallView`]. To change the call, it
-//! returns [`Order`]s, which `calls/follow_up.rs` carries out.
+//! returns [`FeatureCommand`]s, which `calls/follow_up.rs` carries out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub enum Progress {
 
 /// A change that a feature wants made to its call.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum FeatureCommand {
     /// The relay shall copy the audio to these destinations, or to none.
     Tap(Option<Box<Taps>>),
     /// Recording-aware sides shall know this state (RFC 7866 §7.1.2).
@@ -153,8 +153,8 @@ impl<'a> CallView<'a> {
         if let Some(trunk) = self.trunk(side) {
             cx.apply_inbound_rules(trunk, message);
         }
-        if let Some(places) = self.leg(side).and_then(|leg| leg.sdp.history().swapped_lines)
-            && let Some(swapped) = swap_in_message(message, places)
+        if let Some(positions) = self.leg(side).and_then(|leg| leg.sdp.history().swapped_lines)
+            && let Some(swapped) = swap_in_message(message, positions)
         {
             *message = swapped;
         }
@@ -224,14 +224,14 @@ impl<'a> CallView<'a> {
 
     /// The queue that the party on a side serves as an agent, in this call or since before a transfer.
     pub(crate) fn assignment(self, side: Side) -> Option<AgentAssignment> {
-        let own = self.facts.billing().queue.as_ref().and_then(|visit| {
-            let agent = match (visit.outcome, side) {
+        let own = self.facts.billing().queue.as_ref().and_then(|entry| {
+            let agent = match (entry.outcome, side) {
                 (QueueOutcome::Offer, Side::B) | (QueueOutcome::CalledBack, Side::A) => {
-                    visit.agent.clone()?
+                    entry.agent.clone()?
                 }
                 _ => return None,
             };
-            Some(AgentAssignment { queue: visit.queue.clone(), agent })
+            Some(AgentAssignment { queue: entry.queue.clone(), agent })
         });
         own.or_else(|| self.leg(side)?.history.as_ref()?.assignment.clone())
     }

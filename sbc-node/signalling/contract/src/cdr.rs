@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
 pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy, MISSING_AUDIO_MOS};
-use sbc_queue_types::{QueueOutcome, QueueVisit};
+use sbc_queue_types::{QueueEntry, QueueOutcome};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use super::text_message::CdrText;
@@ -52,10 +52,10 @@ impl Cdr {
     }
 
     /// The outcome of the call in its queue or park slot, and the time that it has waited there.
-    pub fn queue(&self) -> Option<(QueueVisit, u64)> {
-        let mut visit = QueueVisit::clone(self.billing.queue.as_ref()?);
+    pub fn queue(&self) -> Option<(QueueEntry, u64)> {
+        let mut entry = QueueEntry::clone(self.billing.queue.as_ref()?);
         let is_transferred = self.ended_by == EndedBy::Sbc(EndCause::Transferred);
-        let is_final = match visit.outcome {
+        let is_final = match entry.outcome {
             QueueOutcome::Closed
             | QueueOutcome::Full
             | QueueOutcome::Timeout
@@ -72,19 +72,19 @@ impl Cdr {
         };
         if !is_final {
             let has_given_up = self.ended_by == EndedBy::Caller;
-            visit.outcome =
+            entry.outcome =
                 if has_given_up { QueueOutcome::Abandoned } else { QueueOutcome::Other };
-            visit.agent = None;
+            entry.agent = None;
         }
         let has_waited = self.b.as_ref().is_some_and(|b| *b.trunk == *TrunkConfig::WAITING_ROOM);
-        let since_ms = self.answered_ms.filter(|_| has_waited).map(|at_ms| visit.since_ms(at_ms));
-        Some((visit, since_ms.map_or(0, |since_ms| self.ended_ms.saturating_sub(since_ms))))
+        let since_ms = self.answered_ms.filter(|_| has_waited).map(|at_ms| entry.since_ms(at_ms));
+        Some((entry, since_ms.map_or(0, |since_ms| self.ended_ms.saturating_sub(since_ms))))
     }
 
     /// A sentence for operators about who or what ended the call.
     pub fn hangup(&self) -> String {
         if let Some(text) = &self.billing.sms {
-            return text.fate.words().to_owned();
+            return text.delivery_status.words().to_owned();
         }
         let words = self.end_words();
         if self.billing.silent_since_ms.is_none() {
@@ -330,7 +330,7 @@ pub struct Billing {
     /// The targets that the caller was redirected to, best first. Such a call never moves.
     pub contacts: Box<[CdrContact]>,
     /// The last queue or park slot that the call has come to, or that has made it.
-    pub queue: Option<Box<QueueVisit>>,
+    pub queue: Option<Box<QueueEntry>>,
     /// Set in the record of a text, which the gateway to SMS writes.
     pub sms: Option<Box<CdrText>>,
     /// `None` unless a trunk of the call has sent or got a P-Charging-Vector.

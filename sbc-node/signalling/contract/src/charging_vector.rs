@@ -14,7 +14,7 @@ pub struct ChargingVector {
     pub orig_ioi: Option<Box<str>>,
     /// The IOI of the callee's network.
     pub term_ioi: Option<Box<str>>,
-    /// The networks between them, each with its place: `alpha.1,beta.2`.
+    /// The networks between them, each with its position: `alpha.1,beta.2`.
     pub transit_ioi: Option<Box<str>>,
 }
 
@@ -45,7 +45,7 @@ impl ChargingVector {
     /// Adds a network to the end of the transit list, unless that is full.
     pub fn add_transit(&mut self, name: &str) {
         let list = match &self.transit_ioi {
-            // RFC 7315 §4.6.3: a network that hides its name is `void`, and still has a place.
+            // RFC 7315 §4.6.3: a network that hides its name is `void`, and still has a position.
             Some(list) => format!("{list},{name}.{}", list.split(',').count() + 1),
             None => format!("{name}.1"),
         };

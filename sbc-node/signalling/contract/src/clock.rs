@@ -90,8 +90,8 @@ impl ClockStep {
     pub fn apply_to_billing(self, billing: &mut Billing) {
         self.apply_to_all(&mut billing.takeovers);
         self.apply_to_all(&mut billing.silent_since_ms);
-        let place = billing.queue.as_mut().and_then(|visit| visit.inherited.as_mut());
-        self.apply_to_all(place.map(|place| &mut place.since_ms));
+        let position = billing.queue.as_mut().and_then(|entry| entry.inherited.as_mut());
+        self.apply_to_all(position.map(|position| &mut position.since_ms));
     }
 
     pub fn apply_to_recording(self, state: &mut RecordingState, parts: &mut [RecordingPart]) {

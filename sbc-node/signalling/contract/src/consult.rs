@@ -1,6 +1,6 @@
-//! Questions to services outside the node about a new call, before and while it is routed.
+//! Queries to services outside the node about a new call, before and while it is routed.
 //!
-//! The core describes the call in a [`Question`]. The edge asks the services that are configured
+//! The core describes the call in a [`ServiceQuery`]. The edge asks the services that are configured
 //! and always gives a [`Reply`] within a bounded time.
 
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
-use crate::lines::{LineQuestion, LineReply};
+use crate::lines::{LineQuery, LineReply};
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
 use crate::routing::{LookupAnswer, RedirectWith};
@@ -21,7 +21,7 @@ use crate::user_id::UserId;
 /// A new call as services see it. It is described only by data that the caller itself has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// Identifies the call in every question about it. The call keeps this id once it exists.
+    /// Identifies the call in every query about it. The call keeps this id once it exists.
     pub id: CallId,
     pub trunk: Arc<str>,
     pub source: IpAddr,
@@ -85,7 +85,7 @@ pub struct Charge {
     pub is_forwarder: bool,
     /// User part of the Request-URI.
     pub called: Box<str>,
-    /// Set only in a [`Question::Credit`].
+    /// Set only in a [`ServiceQuery::Credit`].
     pub description: Option<Box<CallDescription>>,
 }
 
@@ -98,35 +98,35 @@ pub struct CallDescription {
     pub vector: Option<Arc<ChargingVector>>,
 }
 
-/// A question about a new call.
+/// A query about a new call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ServiceQuery {
     /// Runs all look-ups that are configured for the calls of the trunk.
     Screen(Subject),
     /// Asks an application for the call's destination. The route is the one that would apply.
     Control { application: Arc<str>, subject: Subject, route: Arc<str> },
     /// A look-up of the script.
     LookUp(LookUp),
-    /// Wakes a phone by a push notification. This question is not about a call.
+    /// Wakes a phone by a push notification. This query is not about a call.
     Push(Wake),
     /// Asks for the credit of a prepaid call.
     Credit(Charge),
     /// Gives that credit back, because the call has gone elsewhere.
     CreditUnused(Charge),
     /// Asks for a key of a shared line.
-    Line(LineQuestion),
+    Line(LineQuery),
 }
 
-impl Question {
+impl ServiceQuery {
     /// The reply if no service can be asked. The call goes on without it, unless it needs credit.
     pub fn unanswered(&self) -> Reply {
         match self {
-            Question::Screen(_) => Reply::Screened(Findings::default()),
-            Question::Control { .. } => Reply::Controlled(Decision::None),
-            Question::LookUp(_) => Reply::Found(Err("too many questions wait".into())),
-            Question::Push(_) => Reply::Pushed(false),
-            Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Err(503)),
-            Question::Line(_) => Reply::Line(LineReply::Undecided),
+            ServiceQuery::Screen(_) => Reply::Screened(Findings::default()),
+            ServiceQuery::Control { .. } => Reply::Controlled(Decision::None),
+            ServiceQuery::LookUp(_) => Reply::Found(Err("too many questions wait".into())),
+            ServiceQuery::Push(_) => Reply::Pushed(false),
+            ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) => Reply::Credited(Err(503)),
+            ServiceQuery::Line(_) => Reply::Line(LineReply::Undecided),
         }
     }
 }
@@ -167,7 +167,7 @@ pub enum WakeReason {
     Refresh,
 }
 
-/// The answer to a [`Question`].
+/// The answer to a [`ServiceQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     Screened(Findings),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_queue_types::{Address, CallRef, InheritedPlace, QueueVisit};
+use sbc_queue_types::{Address, CallRef, InheritedPosition, QueueEntry};
 
 use super::{Billing, ReplicatedCall, ReplicatedLeg};
 use crate::routing::{Trunk, TrunkConfig};
@@ -58,9 +58,9 @@ pub struct Replaced {
     /// For a call of another node: [`ReplicatedLeg::supported`] of the leg with the partner.
     pub partner_supports: u32,
     /// For a call of another node whose caller was asked for: the queue or slot in which it waits.
-    pub waits_in: Option<Box<(Address, InheritedPlace)>>,
+    pub waits_in: Option<Box<(Address, InheritedPosition)>>,
     /// Set if a queue has given the call to an agent.
-    pub offer: Option<Box<QueueVisit>>,
+    pub offer: Option<Box<QueueEntry>>,
     /// The number that the call goes to, if the dialog that a request has named is that of its caller.
     pub called: Option<Box<CalledNumber>>,
 }
@@ -122,9 +122,12 @@ impl Replaced {
         let billed = billed.into_iter().flatten().map(|aor| UserId::new(&**aor));
         let users = near.user.iter().chain(&far.user).cloned().chain(billed).collect();
         let waits = is(&record.a) && *record.b.trunk == *TrunkConfig::WAITING_ROOM;
-        let waits_in = record.billing.queue.as_ref().filter(|_| waits).map(|visit| {
-            let since_ms = visit.since_ms(record.answered_ms);
-            Box::new((visit.queue.clone(), InheritedPlace { call: CallRef(record.id.0), since_ms }))
+        let waits_in = record.billing.queue.as_ref().filter(|_| waits).map(|entry| {
+            let since_ms = entry.since_ms(record.answered_ms);
+            Box::new((
+                entry.queue.clone(),
+                InheritedPosition { call: CallRef(record.id.0), since_ms },
+            ))
         });
         record.early.is_none().then(|| Replaced {
             near: of(near),

@@ -23,11 +23,11 @@ pub enum LegAudio {
 impl Billing {
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub fn is_offer(&self) -> bool {
-        self.queue.as_ref().is_some_and(|visit| visit.outcome == QueueOutcome::Offer)
+        self.queue.as_ref().is_some_and(|entry| entry.outcome == QueueOutcome::Offer)
     }
 
     /// The queue and the agent of such a call.
-    pub fn offer(&self) -> Option<Box<crate::queues::QueueVisit>> {
+    pub fn offer(&self) -> Option<Box<crate::queues::QueueEntry>> {
         self.queue.as_ref().filter(|_| self.is_offer()).cloned()
     }
 }
@@ -70,7 +70,7 @@ impl Cdr {
         let expected_after_ms = if is_silent { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
         sides.map(|side| {
             // A side with a known address enters the kernel before its first packet.
-            let lag_ms = if side.way == "kernel" { KERNEL_LAG_MS } else { 0 };
+            let lag_ms = if side.backend == "kernel" { KERNEL_LAG_MS } else { 0 };
             let is_expected = self.duration_ms() >= expected_after_ms + lag_ms;
             is_expected && side.packets == 0 && !side.is_receive_only
         })
@@ -81,7 +81,7 @@ impl Cdr {
         if *attempt.trunk == *TrunkConfig::WAITING_ROOM || attempt.has_met_full_queue() {
             return false;
         }
-        let outcome = self.billing.queue.as_ref().map(|visit| visit.outcome);
+        let outcome = self.billing.queue.as_ref().map(|entry| entry.outcome);
         let is_closed = matches!(outcome, Some(QueueOutcome::Closed | QueueOutcome::Unattended));
         if is_closed && attempt.cause == Some(AttemptCause::Forwarded) {
             return false;

@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, CdrAttempt, ComponentOrder, Config, DialogName, JoinMessage, MediaReport,
+    AudioEvent, Cdr, CdrAttempt, ComponentCommand, Config, DialogName, JoinMessage, MediaReport,
     MissedTime, PickupMessage, RecordedFile, RecordingEvent, RecordingFault, RefusedRequest,
     Replaced, ReplicatedCall, ReplicatedSubscription, ShardAddress, WatchReport,
 };
 use crate::call_id::CallId;
-use crate::consult::{Question, Reply};
+use crate::consult::{Reply, ServiceQuery};
 use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
@@ -108,7 +108,7 @@ pub enum Input {
     /// Another shard of this node asks where a user is.
     Locate { from: u32, id: ResolveId, ask: Box<Locate> },
     /// The answer to an [`Input::Locate`] sent by [`Output::Shard`]; empty when the user is offline
-    /// or the question was lost.
+    /// or the query was lost.
     Located { id: ResolveId, found: Vec<LocatedContact> },
     /// Phones of the users of one shard have registered from other addresses. Goes to every shard.
     PhonesMoved(Arc<[crate::registrar::PhoneMove]>),
@@ -132,8 +132,8 @@ pub enum Input {
     Join(JoinMessage),
     /// A message of a call pickup, from a shard of any node.
     Pickup(Box<PickupMessage>),
-    /// An order of a component beside the core.
-    Order(Box<ComponentOrder>),
+    /// A command of a component beside the core.
+    Component(Box<ComponentCommand>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.
     FindPeer { from: u32, interface: InterfaceId, host: IpAddr },
     /// The answer to [`Input::FindPeer`]: a connection that another shard has from the peer.
@@ -284,7 +284,7 @@ pub enum Output {
     /// a bounded time.
     Ask {
         id: ResolveId,
-        question: Box<Question>,
+        query: Box<ServiceQuery>,
     },
     /// Information for observers: CDRs, ladders, alarms.
     Event(Event),
@@ -366,7 +366,7 @@ pub enum Command {
     Trace { call: Option<CallId>, on: bool },
 }
 
-/// The new place of a group of floating addresses.
+/// The new location of a group of floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
     /// This node holds it. Calls that were suspended for a move go on here.

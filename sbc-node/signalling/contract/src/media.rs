@@ -42,14 +42,14 @@ pub struct Taken {
     pub latched: Option<SocketAddr>,
 }
 
-/// The relay's orders for sides A and B of one stream.
+/// The relay's settings for sides A and B of one stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StreamOrders {
+pub struct StreamSettings {
     pub protections: [Protection; 2],
     pub processings: [Processing; 2],
 }
 
-impl StreamOrders {
+impl StreamSettings {
     /// Whether the relay transcodes, renumbers or translates what one side sends for the other.
     pub fn converts(&self) -> bool {
         self.conversions().contains(&true)
@@ -61,7 +61,7 @@ impl StreamOrders {
         self.conversions() == [true; 2] || self.processings.iter().any(converts_audio)
     }
 
-    /// [`StreamOrders::converts`] for the packets of side A and of side B.
+    /// [`StreamSettings::converts`] for the packets of side A and of side B.
     fn conversions(&self) -> [bool; 2] {
         let converts = |from: &Processing, to: &Processing| {
             let translates_dtmf = from.events.zip(to.events).is_some_and(|(sent, taken)| {
@@ -131,7 +131,7 @@ pub struct SideStats {
     /// The RTP source that the side's endpoint hears, once the SBC has written to it.
     pub source: Option<SourceCheckpoint>,
     /// `kernel`, or the reason why the media goes through userspace; for display.
-    pub way: &'static str,
+    pub backend: &'static str,
     /// Added by the call; `None` until it is answered.
     pub encryption: Option<Encryption>,
     /// `None` without audio from the side.

@@ -13,13 +13,13 @@ use parking_lot::RwLock;
 /// The moved dialogs of a node, by our tag. Each belongs to a leg, so the calls bound their number.
 #[derive(Debug, Default)]
 pub struct MovedDialogs {
-    places: RwLock<HashMap<Arc<str>, Place>>,
+    locations: RwLock<HashMap<Arc<str>, DialogLocation>>,
     /// Spares a node without such dialogs the lock.
     has_any: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Place {
+struct DialogLocation {
     shard: u32,
     /// The number of [`MovedDialog`]s. The call that a dialog has left may outlast the move.
     holders: usize,
@@ -34,9 +34,9 @@ pub struct MovedDialog {
 
 impl MovedDialogs {
     pub fn enter(self: &Arc<Self>, tag: Arc<str>, shard: u32) -> Arc<MovedDialog> {
-        let mut places = self.places.write();
-        let holders = places.get(&tag).map_or(0, |place| place.holders) + 1;
-        places.insert(tag.clone(), Place { shard, holders });
+        let mut locations = self.locations.write();
+        let holders = locations.get(&tag).map_or(0, |location| location.holders) + 1;
+        locations.insert(tag.clone(), DialogLocation { shard, holders });
         self.has_any.store(true, Ordering::Release);
         Arc::new(MovedDialog { table: self.clone(), tag })
     }
@@ -49,18 +49,18 @@ impl MovedDialogs {
         if self.is_empty() {
             return None;
         }
-        self.places.read().get(tag).map(|place| place.shard)
+        self.locations.read().get(tag).map(|location| location.shard)
     }
 }
 
 impl Drop for MovedDialog {
     fn drop(&mut self) {
-        let mut places = self.table.places.write();
-        let Some(place) = places.get_mut(&self.tag) else { return };
-        place.holders -= 1;
-        if place.holders == 0 {
-            places.remove(&self.tag);
-            self.table.has_any.store(!places.is_empty(), Ordering::Release);
+        let mut locations = self.table.locations.write();
+        let Some(location) = locations.get_mut(&self.tag) else { return };
+        location.holders -= 1;
+        if location.holders == 0 {
+            locations.remove(&self.tag);
+            self.table.has_any.store(!locations.is_empty(), Ordering::Release);
         }
     }
 }

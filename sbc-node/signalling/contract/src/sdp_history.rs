@@ -10,7 +10,7 @@ pub struct SdpHistory {
     pub formats: Vec<KnownFormat>,
     /// Audio has been two-way, so a stream that is one-way now is on hold.
     pub was_two_way: bool,
-    /// The places of two `m=` lines that the peer has in the opposite order to the leg's stored SDPs.
+    /// The positions of two `m=` lines that the peer has in the opposite order to the leg's stored SDPs.
     pub swapped_lines: Option<[u8; 2]>,
     /// Set only in a record: our last SDP to the peer is not the one in force, as after a refused offer.
     pub has_other_sent: bool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
-use crate::queues::QueueVisit;
+use crate::queues::QueueEntry;
 use crate::user_id::UserId;
 use crate::{CdrLeg, RecordingState};
 
@@ -77,7 +77,7 @@ pub struct CallSummary {
     /// The transcoding of the audio from each side of each stream.
     pub transcodings: Vec<[Option<Transcoding>; 2]>,
     /// The queue or slot in which the caller waits, or that has made this call to an agent.
-    pub queue: Option<QueueVisit>,
+    pub queue: Option<QueueEntry>,
 }
 
 impl CallSummary {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub use sbc_cdr_words::TextFate;
+pub use sbc_cdr_words::DeliveryStatus;
 
 use crate::call_id::CallId;
 use crate::consult::Payer;
@@ -12,7 +12,7 @@ use crate::user_id::UserId;
 /// The header that has the [`TextSender`] of a MESSAGE. Only the internal interface has it.
 pub const TEXT_SENDER_HEADER: &str = "Text-Sender";
 
-/// The verified owner of a text, and the ways that its route allows.
+/// The verified owner of a text, and the SMSCs that its route allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextSender {
     pub trunk: String,
@@ -26,15 +26,15 @@ pub struct TextSender {
     pub payer: Option<Payer>,
     /// The core tries another target after a 503.
     pub has_next: bool,
-    /// The centres of the route, in its order.
-    pub ways: Vec<TextWay>,
+    /// The SMSCs of the route, in its order.
+    pub targets: Vec<SmscTarget>,
 }
 
-/// A message centre, with the numbers in the form of its trunk.
+/// An SMSC, with the numbers in the form of its trunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TextWay {
+pub struct SmscTarget {
     /// The IP address of its gateway.
-    pub centre: String,
+    pub smsc: String,
     pub from: String,
     pub to: String,
 }
@@ -43,14 +43,14 @@ impl TextSender {
     /// Reads the form that `Display` writes.
     pub fn parse(value: &str) -> Option<TextSender> {
         let fields: Vec<String> = value.split(':').map(|it| percent_decode(it).into()).collect();
-        let (own, ways) = fields.split_first_chunk()?;
+        let (own, targets) = fields.split_first_chunk()?;
         let [trunk, user, tenant, route, call_id, has_next, is_prepaid, payer, number] =
             own.clone();
         let payer = Payer {
             user: (!payer.is_empty()).then(|| UserId::new(payer)),
             number: (!number.is_empty()).then_some(number),
         };
-        let ways = ways.as_chunks().0.iter().cloned();
+        let targets = targets.as_chunks().0.iter().cloned();
         Some(TextSender {
             trunk,
             user,
@@ -59,7 +59,7 @@ impl TextSender {
             call_id,
             payer: is_prepaid.parse::<bool>().ok()?.then_some(payer),
             has_next: has_next.parse().ok()?,
-            ways: ways.map(|[centre, from, to]| TextWay { centre, from, to }).collect(),
+            targets: targets.map(|[smsc, from, to]| SmscTarget { smsc, from, to }).collect(),
         })
     }
 }
@@ -74,8 +74,9 @@ impl fmt::Display for TextSender {
         let user = escaped(user.as_ref().map_or("", UserId::aor));
         let number = escaped(number.as_deref().unwrap_or(""));
         write!(f, "{}:{}:{user}:{number}", self.has_next, self.payer.is_some())?;
-        let mut ways = self.ways.iter().flat_map(|way| [&way.centre, &way.from, &way.to]);
-        ways.try_for_each(|field| write!(f, ":{}", escaped(field)))
+        let mut targets =
+            self.targets.iter().flat_map(|target| [&target.smsc, &target.from, &target.to]);
+        targets.try_for_each(|field| write!(f, ":{}", escaped(field)))
     }
 }
 
@@ -125,10 +126,10 @@ fn value_in<'b>(headers: &'b str, name: &str) -> Option<&'b str> {
 /// The part of a CDR that makes it the record of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CdrText {
-    pub fate: TextFate,
+    pub delivery_status: DeliveryStatus,
     /// The short messages to bill.
     pub parts: u32,
-    /// The status of the centre or of the SIP peer behind a failure.
+    /// The status of the SMSC or of the SIP peer behind a failure.
     pub said: Option<String>,
     pub receipt_of: Option<CallId>,
 }
@@ -143,11 +144,11 @@ mod tests {
         #[test]
         fn a_sender_is_read_as_it_was_written(text in "[a-z:%@ü\r\n]{1,8}", is_prepaid: bool) {
             let payer = Payer { user: Some(UserId::new("a@b")), number: Some(text.clone()) };
-            let way = TextWay { centre: "::1".to_owned(), from: text.clone(), to: String::new() };
+            let target = SmscTarget { smsc: "::1".to_owned(), from: text.clone(), to: String::new() };
             let sender = TextSender {
                 call_id: text.clone(),
                 payer: is_prepaid.then_some(payer),
-                ways: vec![way; 2],
+                targets: vec![target; 2],
                 ..TextSender::default()
             };
             prop_assert_eq!(TextSender::parse(&sender.to_string()), Some(sender));

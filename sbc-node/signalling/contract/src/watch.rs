@@ -1,4 +1,4 @@
-//! The port of the components beside the core: its reports about the calls that they watch, and their orders.
+//! The port of the components beside the core: its reports about the calls that they watch, and their commands.
 //!
 //! A report has the whole state of its subject, so a later one may replace an earlier one that still waits,
 //! and the first report after a takeover is like any other. Each watched subject gets a last report.
@@ -11,7 +11,7 @@ use super::WallClock;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::lines::{Appearance, LineName, LineReport};
-use crate::queues::{AgentReport, CallReport, QueueOrder, QueueSign};
+use crate::queues::{AgentReport, CallReport, QueueCommand, QueueSign};
 
 /// A change of something that a component watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum WatchReport {
     /// A call that may have credit: it has asked for some, has come from another node, or has a leg of
     /// another call. The clock is that of its times, as read at the report.
     Charged(CallId, ChargedCall, WallClock),
-    /// The call that has the dialog of [`ComponentOrder::WatchDialog`]. `None` is the last report of this
+    /// The call that has the dialog of [`ComponentCommand::WatchDialog`]. `None` is the last report of this
     /// shard: the dialog has ended, or has moved to another shard or node.
     Dialog(Arc<str>, Option<CallId>),
 }
@@ -62,10 +62,10 @@ pub struct CallEnd {
     pub status: u16,
 }
 
-/// An order of a component. One for a call or a dialog goes to the shard that has reported it.
+/// A command of a component. One for a call or a dialog goes to the shard that has reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ComponentOrder {
-    Queue(CallId, QueueOrder),
+pub enum ComponentCommand {
+    Queue(CallId, QueueCommand),
     /// Goes to every shard.
     Sign(QueueSign),
     /// The keys of a shared line that are in use. Goes to every shard.

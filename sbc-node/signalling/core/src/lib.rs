@@ -14,7 +14,7 @@ pub mod shard;
 pub mod sim;
 
 use sbc_b2bua as b2bua;
-pub use sbc_b2bua::standby_orders;
+pub use sbc_b2bua::standby_settings;
 pub use sbc_contract as contract;
 pub use sbc_contract::{
     affinity, call_id, charging_vector, consult, dialog, digest, elsewhere, fixtures, fleet,

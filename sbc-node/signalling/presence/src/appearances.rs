@@ -1,7 +1,7 @@
-//! Shared lines as phones see them: the lights (`call-info`) and the seizure of a key (`line-seize`). Both packages
-//! are BroadSoft's, and have their state in Call-Info instead of a body.
+//! Shared lines as phones see them: the appearance states (`call-info`) and the seizure of an appearance
+//! (`line-seize`). Both packages are BroadSoft's, and have their state in Call-Info instead of a body.
 //!
-//! The switchboard (`sbc-lines`) decides who holds a key. A seizure lasts as long as its subscription.
+//! The switchboard (`sbc-lines`) decides who holds an appearance. A seizure lasts as long as its subscription.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub fn index_in(message: &Message) -> Option<u8> {
     Some(u8::try_from(appearance_in(message)?.appearance_index()?).unwrap_or(u8::MAX))
 }
 
-/// The value of a Call-Info that names a key. `name` is that of the line, as `user@host`.
+/// The value of a Call-Info that names an appearance. `name` is that of the line, as `user@host`.
 pub fn call_info(name: &str, index: impl std::fmt::Display) -> String {
     format!("<sip:{}>;appearance-index={index}", name.rsplit('@').next().unwrap_or_default())
 }
@@ -42,9 +42,9 @@ pub fn without_shared_line() -> PresenceReply {
 
 /// The lifetime of a `line-seize` subscription. The usual minimum does not apply, because it would block the
 /// appearance for the other phones too long.
-pub(super) fn seizure_s(wished: Option<u32>) -> u32 {
+pub(super) fn seizure_s(requested: Option<u32>) -> u32 {
     let max = u32::try_from(SEIZURE.as_secs()).unwrap_or(u32::MAX);
-    wished.unwrap_or(max).min(max)
+    requested.unwrap_or(max).min(max)
 }
 
 pub(super) fn seized_index(package: Package, subscribe: &Message) -> u8 {
@@ -52,16 +52,17 @@ pub(super) fn seized_index(package: Package, subscribe: &Message) -> u8 {
 }
 
 /// The `call-info` state of a shared line: an entry for each appearance in use, and `*` for the idle rest.
-pub(super) fn lights(presence: &Presence, subject: &Subject<'_>) -> Composed {
+pub(super) fn appearance_states(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let line = subject.watcher.map_or("", |watcher| &watcher.aor);
     let view = &subject.view;
-    let mut entries: Vec<_> = presence.appearances(line).iter().map(|it| light(view, it)).collect();
+    let mut entries: Vec<_> =
+        presence.appearances(line).iter().map(|it| appearance_state(view, it)).collect();
     entries.push(call_info(&view.name, "*") + ";appearance-state=idle");
     in_header(entries.join(","))
 }
 
 /// The Call-Info entry for one appearance: its index, its state, and the other party if known.
-fn light(view: &View<'_>, appearance: &Appearance) -> String {
+fn appearance_state(view: &View<'_>, appearance: &Appearance) -> String {
     let Appearance { index, state, party, .. } = appearance;
     let mut entry = format!("{};appearance-state={}", call_info(&view.name, index), state.as_str());
     let Some(party) = party else { return entry };
@@ -91,7 +92,7 @@ impl Package {
 }
 
 impl Presence {
-    /// The keys of a line that are in use.
+    /// The appearances of a line that are in use.
     pub fn appearances(&self, line: &str) -> &[Appearance] {
         self.lines.get(line).map_or(&[], |appearances| appearances)
     }
@@ -113,13 +114,15 @@ impl Presence {
     /// Identifies a phone by its source address and the host, port and GRUU of its Contact. The Contact alone
     /// is not enough: phones behind two NATs may share it, and its other parameters change between requests.
     pub fn phone_id(&self, source: IpAddr, contact: &str) -> PhoneId {
-        let place = UriRef::parse(contact).ok().map(|uri| {
+        let location = UriRef::parse(contact).ok().map(|uri| {
             // The GRUUs of a user differ only in `gr`, or in the user part (RFC 5627 §3.1).
             let gr = uri.params().iter().find(|(name, _)| name.eq_ignore_ascii_case("gr"));
             let gruu = gr.and_then(|(_, instance)| instance.or(uri.user()));
             format!("{} {} {}", uri.host(), uri.port().unwrap_or(0), gruu.unwrap_or_default())
         });
-        PhoneId(self.outside.hints.token(&format!("phone {source} {}", place.unwrap_or_default())))
+        PhoneId(
+            self.outside.hints.token(&format!("phone {source} {}", location.unwrap_or_default())),
+        )
     }
 
     /// Takes the state of a line from the switchboard.
@@ -129,7 +132,7 @@ impl Presence {
         } else {
             self.lines.insert(line.clone(), appearances);
         }
-        // A seizure whose key has passed to the phone's call, or has been lost, is over.
+        // A seizure whose appearance has passed to the phone's call, or has been lost, is over.
         let watchers = self.resources.get(line).map(|resource| resource.watchers.clone());
         for index in watchers.unwrap_or_default() {
             let holder = self.watchers.get(index).and_then(|watcher| self.seizure_of(watcher));
@@ -174,7 +177,7 @@ impl Presence {
         self.due.push_back(Due::Line(LineReport::Renewed(watcher.aor.clone(), holder)));
     }
 
-    /// A subscription is about to end. That of a seizure frees its key.
+    /// A subscription is about to end. That of a seizure frees its appearance.
     pub(super) fn end_seizure(&mut self, index: u32) {
         let Some(watcher) = self.watchers.get(index) else { return };
         if let Some(holder) = self.seizure_of(watcher) {

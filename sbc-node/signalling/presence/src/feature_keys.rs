@@ -13,7 +13,7 @@ use super::resource::{Composed, NotifiedState, Subject, fingerprint};
 use super::watchers::Reachability;
 use super::{Package, Presence, PresenceReply, xml};
 use crate::net::Flow;
-use crate::registrar::{Unreached, UserSettings, Wish};
+use crate::registrar::{SettingsChange, Unreached, UserSettings};
 use crate::sip::value::{ContentType, FromValue};
 use crate::sip::{HeaderName, Message, Method, Part, UriRef, write_multipart};
 
@@ -97,7 +97,7 @@ fn rings(ring: Duration) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyChange {
     key: Key,
-    wish: Wish,
+    settings_change: SettingsChange,
 }
 
 impl KeyChange {
@@ -119,8 +119,9 @@ impl KeyChange {
         let root = document.root_element();
         match root.tag_name().name() {
             "SetDoNotDisturb" => {
-                let wish = Wish::DoNotDisturb(boolean(root, "doNotDisturbOn")?);
-                Some(KeyChange { key: Key::DoNotDisturb, wish })
+                let settings_change =
+                    SettingsChange::DoNotDisturb(boolean(root, "doNotDisturbOn")?);
+                Some(KeyChange { key: Key::DoNotDisturb, settings_change })
             }
             "SetForwarding" => KeyChange::read_forwarding(root),
             _ => None,
@@ -138,7 +139,10 @@ impl KeyChange {
             Key::NoAnswer => Some(Unreached::NoAnswer),
         };
         if !boolean(root, "activateForward")? {
-            return Some(KeyChange { key, wish: Wish::Forward { when, to: None, ring: None } });
+            return Some(KeyChange {
+                key,
+                settings_change: SettingsChange::Forward { when, to: None, ring: None },
+            });
         }
         // Phones send an empty `ringCount`, or 0, if their user has set none.
         let ring = match text("ringCount").parse() {
@@ -147,23 +151,23 @@ impl KeyChange {
             }
             Ok(_) | Err(_) => None,
         };
-        let wish = match target_of(&text("forwardDN")) {
-            Some(to) => Wish::Forward { when, to: Some(to), ring },
-            None => Wish::Incomplete,
+        let settings_change = match target_of(&text("forwardDN")) {
+            Some(to) => SettingsChange::Forward { when, to: Some(to), ring },
+            None => SettingsChange::Incomplete,
         };
-        Some(KeyChange { key, wish })
+        Some(KeyChange { key, settings_change })
     }
 
     /// The change for a user with these settings. A phone that repeats the rings of a NOTIFY leaves a
     /// ring time as it is, which may be no multiple of a ring.
-    pub fn wish(&self, settings: &UserSettings) -> Wish {
-        let mut wish = self.wish.clone();
-        if let Wish::Forward { ring, .. } = &mut wish
+    pub fn settings_change(&self, settings: &UserSettings) -> SettingsChange {
+        let mut settings_change = self.settings_change.clone();
+        if let SettingsChange::Forward { ring, .. } = &mut settings_change
             && ring.map(rings) == settings.ring().map(rings)
         {
             *ring = None;
         }
-        wish
+        settings_change
     }
 
     /// The document that tells a phone the state of this key.
@@ -197,30 +201,31 @@ pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
     let settings = subject.resource.settings.clone().unwrap_or_default();
     let device = subject.view.name.rsplit_once('@').map_or("", |(user, _)| user);
     let mut state = Vec::new();
-    let mut news = Vec::new();
+    let mut updates = Vec::new();
     // No NOTIFY follows the one that ends a subscription.
-    let is_split =
-        subject.watcher.is_some_and(|it| !it.way.flow.transport.is_reliable() && it.ends.is_none());
+    let is_split = subject
+        .watcher
+        .is_some_and(|it| !it.route.flow.transport.is_reliable() && it.ends.is_none());
     let mut has_more = false;
     for key in Key::ALL {
         let body = key.write(device, &settings);
         let part = (Arc::from(key.name()), fingerprint(&body));
         if subject.notified().is_none_or(|known| !known.contains(&part)) {
-            if is_split && !news.is_empty() {
+            if is_split && !updates.is_empty() {
                 has_more = true;
                 continue;
             }
-            news.push(body);
+            updates.push(body);
         }
         state.push(part);
     }
-    if let [body] = &*news {
+    if let [body] = &*updates {
         return Composed { has_more, ..Composed::new(TYPE, body.clone(), state.into()) };
     }
     let head =
         |body: &String| format!("Content-Type: {TYPE}\r\nContent-Length: {}\r\n", body.len());
-    let heads: Vec<String> = news.iter().map(head).collect();
-    let parts = heads.iter().zip(&news).map(|(head, body)| Part { head, body: body.as_bytes() });
+    let heads: Vec<String> = updates.iter().map(head).collect();
+    let parts = heads.iter().zip(&updates).map(|(head, body)| Part { head, body: body.as_bytes() });
     // No document contains the boundary line: each of their lines begins with `<`.
     let (kind, body) = write_multipart("mixed", "feature-keys", &parts.collect::<Vec<_>>());
     Composed::new(&kind, body, state.into())
@@ -297,19 +302,22 @@ impl Presence {
 mod tests {
     use super::*;
 
-    fn forwarding(kind: &str, rest: &str) -> Option<Wish> {
+    fn forwarding(kind: &str, rest: &str) -> Option<SettingsChange> {
         let body = format!(
             "<SetForwarding xmlns='{NAMESPACE}'><device>7</device>\
              <forwardingType>{kind}</forwardingType>{rest}</SetForwarding>"
         );
-        KeyChange::read(body.as_bytes()).map(|press| press.wish)
+        KeyChange::read(body.as_bytes()).map(|press| press.settings_change)
     }
 
     #[test]
     fn a_key_may_be_in_iso_8859_1() {
         let body = b"<?xml version='1.0' encoding='ISO-8859-1'?><SetDoNotDisturb>\
             <device>B\xfcro</device><doNotDisturbOn>true</doNotDisturbOn></SetDoNotDisturb>";
-        assert_eq!(KeyChange::read(body).map(|it| it.wish), Some(Wish::DoNotDisturb(true)));
+        assert_eq!(
+            KeyChange::read(body).map(|it| it.settings_change),
+            Some(SettingsChange::DoNotDisturb(true))
+        );
     }
 
     #[test]
@@ -328,8 +336,9 @@ mod tests {
         ] {
             let rest =
                 format!("<activateForward>true</activateForward><forwardDN>{text}</forwardDN>");
-            let on = |to: &str| Wish::Forward { when: None, to: Some(to.into()), ring: None };
-            let wanted = target.map_or(Wish::Incomplete, on);
+            let on =
+                |to: &str| SettingsChange::Forward { when: None, to: Some(to.into()), ring: None };
+            let wanted = target.map_or(SettingsChange::Incomplete, on);
             assert_eq!(forwarding("forwardImmediate", &rest), Some(wanted), "{text}");
         }
     }
@@ -346,7 +355,7 @@ mod tests {
             let rest = format!(
                 "<activateForward>1</activateForward><forwardDN>1</forwardDN><ringCount>{count}</ringCount>"
             );
-            let Some(Wish::Forward { ring, .. }) = forwarding(kind, &rest) else {
+            let Some(SettingsChange::Forward { ring, .. }) = forwarding(kind, &rest) else {
                 panic!("{rest}")
             };
             assert_eq!(ring, seconds.map(Duration::from_secs), "{kind} {count}");

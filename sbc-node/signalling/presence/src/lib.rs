@@ -21,7 +21,7 @@
 //! | `view.rs` | the names and addresses that a watcher may see |
 //! | `resource.rs` | the state of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
-//! | `appearances.rs` | the lights and seizures of shared lines |
+//! | `appearances.rs` | the appearance states and seizures of shared lines |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
 //! | `feature_keys.rs` | the DND and forwarding keys of phones |
@@ -525,11 +525,11 @@ pub fn uri_of(aor: &str) -> String {
 /// # Errors
 /// 423 if it is below the minimum.
 fn expires(policy: &Policy, message: &Message) -> Result<u32, PresenceReply> {
-    let wished = message.number(HeaderName::Expires).ok().flatten();
+    let requested = message.number(HeaderName::Expires).ok().flatten();
     if Package::of(message) == Some(Package::LineSeize) {
-        return Ok(appearances::seizure_s(wished));
+        return Ok(appearances::seizure_s(requested));
     }
-    match wished.unwrap_or(policy.expires_default) {
+    match requested.unwrap_or(policy.expires_default) {
         0 => Ok(0),
         s if s < policy.expires_min => {
             Err(PresenceReply::new(423, "").with(HeaderName::MinExpires, policy.expires_min))

@@ -69,7 +69,7 @@ impl Resource {
         watcher: &Watcher,
         notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
-        let is_stream = watcher.way.flow.transport.is_reliable();
+        let is_stream = watcher.route.flow.transport.is_reliable();
         let mut room = if is_stream { STREAM_DOCUMENTS_MAX } else { DATAGRAM_DOCUMENTS_MAX };
         let mut listed: Vec<(&str, MemberState)> = Vec::new();
         let identity = presence.judged(watcher);
@@ -77,28 +77,29 @@ impl Resource {
         let mut has_more = false;
         let members = self.members.iter().filter(|member| member.package == watcher.package);
         for (at, member) in members.enumerate() {
-            let before = notified.and_then(|notified| notified.get(at)).map(|(_, print)| *print);
+            let before =
+                notified.and_then(|notified| notified.get(at)).map(|(_, state_hash)| *state_hash);
             let Member { name, document, excerpts, .. } = member;
             let state = match &identity {
                 Some(identity) => presence.disclose((name, name), identity, document, excerpts),
                 None if document.is_empty() => PENDING,
                 None => Ok(document.clone()),
             };
-            let mut print = fingerprint(&state);
+            let mut state_hash = fingerprint(&state);
             // A changed member is listed while the NOTIFY has room. Otherwise it keeps its old fingerprint, so
             // that the next NOTIFY carries it.
-            if before != Some(print) && room > 0 {
+            if before != Some(state_hash) && room > 0 {
                 room = room.saturating_sub(state.as_ref().map_or(0, Bytes::len));
                 listed.push((name, state));
-            } else if before != Some(print) {
+            } else if before != Some(state_hash) {
                 has_more = true;
                 // The full state names every member.
                 if before.is_none() {
                     listed.push((name, PENDING));
                 }
-                print = before.unwrap_or_else(|| fingerprint(PENDING));
+                state_hash = before.unwrap_or_else(|| fingerprint(PENDING));
             }
-            conveyed.push((member.name.clone(), print));
+            conveyed.push((member.name.clone(), state_hash));
         }
         if notified.is_some() && listed.is_empty() {
             return None;

@@ -89,14 +89,14 @@ impl Presence {
         if before.unwrap_or_default() != waiting {
             self.store(&aor.into(), Value::Mwi(waiting), None);
         }
-        // The first report is news even without messages: phones may show those from before a restart.
+        // The first report is a change even without messages: phones may show those from before a restart.
         if before != Some(waiting) {
             self.set_mailbox(now, aor, waiting);
             self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None, retries: 0 });
         }
     }
 
-    /// Another node has written the state of a mailbox. The rows of a node that is `gone` are not news.
+    /// Another node has written the state of a mailbox. The rows of a node that is `gone` are not a change.
     pub(super) fn mailbox_written(&mut self, now: Instant, aor: &str, waiting: Mwi, gone: bool) {
         if self.known_mwi(aor).unwrap_or_default() == waiting {
             return;

@@ -32,7 +32,7 @@ pub struct WatcherKey {
 pub struct Notify {
     /// The dialog, with the CSeq of this request as `local_seq`.
     pub dialog: Dialog,
-    pub way: WatcherRoute,
+    pub route: WatcherRoute,
     pub event: Box<str>,
     /// Value of Subscription-State.
     pub state: String,
@@ -96,7 +96,7 @@ impl Presence {
         let Some(mut composed) = composed else { return };
         let now_ms = self.unix_ms(now);
         let Some(watcher) = self.watchers.get_mut(index) else { return };
-        if composed.body.len() > DATAGRAM_BODY_MAX && !watcher.way.flow.transport.is_reliable() {
+        if composed.body.len() > DATAGRAM_BODY_MAX && !watcher.route.flow.transport.is_reliable() {
             let aor = &*watcher.aor;
             let bytes = composed.body.len();
             tracing::warn!(aor, bytes, "a NOTIFY is too large for UDP: its subscription ends");
@@ -112,11 +112,14 @@ impl Presence {
             composed.content_type = Box::default();
             composed.call_info = None;
         }
-        let standing = if composed.withheld.is_some() { "pending" } else { "active" };
+        let watcher_status = if composed.withheld.is_some() { "pending" } else { "active" };
         let state = match watcher.ends {
             Some(reason) => reason.state().to_owned(),
             None => {
-                format!("{standing};expires={}", watcher.until_ms.saturating_sub(now_ms) / 1_000)
+                format!(
+                    "{watcher_status};expires={}",
+                    watcher.until_ms.saturating_sub(now_ms) / 1_000
+                )
             }
         };
         self.last = self.last.wrapping_add(1);
@@ -133,7 +136,7 @@ impl Presence {
         watcher.sent_ms = now_ms;
         let notify = Notify {
             dialog: watcher.dialog.unpack(),
-            way: watcher.way,
+            route: watcher.route,
             event: watcher.dialog.event().into(),
             state,
             call_info: composed.call_info,
@@ -215,7 +218,7 @@ impl Presence {
                     self.touch(now, index);
                 }
             }
-            NotifyResult::Unsent if watcher.way.flow.conn.is_none() => {
+            NotifyResult::Unsent if watcher.route.flow.conn.is_none() => {
                 watcher.notified = None;
                 self.pause(index, now + RETRY);
             }

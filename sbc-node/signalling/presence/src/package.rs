@@ -23,7 +23,7 @@ pub enum Package {
     Reg,
     /// The watchers of the user's presence (RFC 3857).
     WatcherInfo,
-    /// The lights of a shared line (BroadSoft).
+    /// The appearance states of a shared line (BroadSoft).
     CallInfo,
     /// A phone's claim to one key of a shared line (BroadSoft).
     LineSeize,
@@ -135,7 +135,7 @@ impl Package {
                 is_for_lists: false,
                 shows_calls: false,
                 pace_ms: 0,
-                write: appearances::lights,
+                write: appearances::appearance_states,
             },
             Package::LineSeize => Properties {
                 event: "line-seize",

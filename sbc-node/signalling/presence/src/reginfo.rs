@@ -70,7 +70,7 @@ struct Active {
     until: Instant,
     /// The earliest expiry that a watcher may know.
     known_until: Instant,
-    /// Counts the moves of `known_until` to a later time, each of which is news for a server.
+    /// Counts the moves of `known_until` to a later time, each of which is a change for a server.
     renewals: u32,
     is_refreshed: bool,
 }
@@ -120,7 +120,7 @@ fn id_of(key: u64) -> Arc<str> {
 }
 
 /// Whether a watcher has yet to learn that a contact has ended.
-fn is_news(presence: &Presence, watcher: &Watcher, ended: &Ended) -> bool {
+fn is_new(presence: &Presence, watcher: &Watcher, ended: &Ended) -> bool {
     match watcher.known_state() {
         Some(known) => known.iter().any(|(id, _)| *id == id_of(ended.key)),
         // It may know the contact from before a refresh, or from another node.
@@ -134,8 +134,7 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let contacts = watcher.and_then(|watcher| presence.contacts.get(&watcher.aor));
     let active = contacts.map_or(&[][..], |it| &it.active);
     let mut ended: Vec<&Ended> = contacts.iter().flat_map(|it| &it.ended).collect();
-    ended
-        .retain(|it| it.at + ENDED_FOR > *now && watcher.is_some_and(|w| is_news(presence, w, it)));
+    ended.retain(|it| it.at + ENDED_FOR > *now && watcher.is_some_and(|w| is_new(presence, w, it)));
     let is_server = watcher.is_some_and(|watcher| watcher.dialog.subscriber().is_none());
     // RFC 3680 §4.7.1: the return from `terminated` to `init` is not reported.
     let had_contacts = *version > 0 && contacts.is_some_and(|it| it.has_had_any);
@@ -150,7 +149,7 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let entries: Vec<Entry> = ended.chain(active).collect();
     let elements: String = entries.iter().map(|entry| &*entry.element).collect();
     if let Some(watcher) = watcher
-        && watcher.way.is_datagram_only()
+        && watcher.route.is_datagram_only()
         && elements.len() > DATAGRAM_ELEMENTS_MAX
     {
         return next_part(subject, watcher, state, entries);
@@ -169,8 +168,8 @@ fn next_part(
     // Only a full document can withdraw a contact whose end has been forgotten.
     let is_listed = |id: &Arc<str>| entries.iter().any(|entry| entry.id == *id);
     let known = subject.notified().filter(|known| known.iter().all(|(id, _)| is_listed(id)));
-    if known.is_none() && entries.iter().any(|entry| entry.print.is_some()) {
-        entries.retain(|entry| entry.print.is_some());
+    if known.is_none() && entries.iter().any(|entry| entry.fingerprint.is_some()) {
+        entries.retain(|entry| entry.fingerprint.is_some());
         // A phone that misses its own contact in a full document may register again.
         let own = id_of(contact_key(&watcher.dialog.unpack().target));
         entries.sort_by_key(|entry| entry.id != own);
@@ -214,7 +213,7 @@ fn write(subject: &Subject<'_>, extent: &str, state: &str, elements: &str) -> St
 struct Entry {
     id: Arc<str>,
     /// The fingerprint of its state; `None` if it has ended.
-    print: Option<u64>,
+    fingerprint: Option<u64>,
     element: String,
 }
 
@@ -232,11 +231,11 @@ impl Entry {
         let q = format!("{}.{:03}", contact.q / 1_000, contact.q % 1_000);
         let attributes = [("state", "active"), ("event", event), ("expires", &expires), ("q", &q)];
         // A phone refreshes its contact itself. A server drops one at the expiry that it knows.
-        let print = fingerprint((contact.q, is_server.then_some(contact.renewals)));
-        Entry::new(contact.key, &contact.uri, Some(print), &attributes)
+        let fingerprint = fingerprint((contact.q, is_server.then_some(contact.renewals)));
+        Entry::new(contact.key, &contact.uri, Some(fingerprint), &attributes)
     }
 
-    fn new(key: u64, uri: &str, print: Option<u64>, attributes: &[(&str, &str)]) -> Entry {
+    fn new(key: u64, uri: &str, fingerprint: Option<u64>, attributes: &[(&str, &str)]) -> Entry {
         let id = id_of(key);
         let mut element = String::from("<contact");
         xml::attribute(&mut element, "id", &id);
@@ -246,11 +245,11 @@ impl Entry {
         element.push('>');
         xml::element(&mut element, "uri", uri);
         element.push_str("</contact>\n");
-        Entry { id, print, element }
+        Entry { id, fingerprint, element }
     }
 
     fn part(&self) -> Option<(Arc<str>, u64)> {
-        Some((self.id.clone(), self.print?))
+        Some((self.id.clone(), self.fingerprint?))
     }
 }
 

@@ -61,7 +61,7 @@ pub struct HeldWatcher {
     pub subscriber: Option<UserId>,
     /// The password of that user, if it is a configured one; `None` in rows of earlier releases.
     pub password: Option<PasswordId>,
-    pub way: WatcherRoute,
+    pub route: WatcherRoute,
     /// Version of the last document.
     pub version: u32,
     /// The seconds granted by the last SUBSCRIBE; 0 in rows of earlier releases.

@@ -71,7 +71,7 @@ impl Composed {
         }
     }
 
-    /// A document that has no parts: any change of its text is news.
+    /// A document that has no parts: any change of its text is reported.
     pub(super) fn whole(media_type: &str, body: String) -> Composed {
         let notified = [(Arc::default(), fingerprint(&body))].into();
         Composed::new(media_type, body, notified)

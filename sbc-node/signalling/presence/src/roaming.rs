@@ -34,7 +34,7 @@ pub struct Whereabouts {
 impl Whereabouts {
     /// The phone to which a subscription moves; `None` if it stays.
     fn destination(&self, watcher: &Watcher) -> Option<&Phone> {
-        let flow = watcher.way.flow;
+        let flow = watcher.route.flow;
         let is_lost = watcher.reachability == Reachability::Lost;
         // Behind a proxy, the flow is not the phone's own.
         if watcher.dialog.has_routes() {
@@ -102,7 +102,7 @@ impl Watcher {
     /// Whether the subscription is one of this phone, as far as addresses can tell.
     pub(super) fn is_of(&self, phone: &Phone) -> bool {
         // Behind a proxy, many phones have the same flow.
-        (phone.path.is_empty() && self.way.flow.remote == phone.flow.remote)
+        (phone.path.is_empty() && self.route.flow.remote == phone.flow.remote)
             || compare(self.dialog.target(), &phone.contact) == Likeness::SameAddress
     }
 }

@@ -75,7 +75,7 @@ impl Presence {
             dialog,
             subscriber: ask.sender.clone().map(UserId::new),
             password: ask.password,
-            way: way_of(&ask.message, ask.flow),
+            route: route_of(&ask.message, ask.flow),
             version: 0,
             lifetime_s: seconds,
             until_ms: self.unix_ms(now),
@@ -123,7 +123,7 @@ impl Presence {
             Err(answer) => return Some(answer),
         };
         let contact = message.contact().ok().flatten().filter(|c| c.uri().is_ok());
-        watcher.reroute(way_of(message, *flow), contact.map(|contact| contact.uri_str));
+        watcher.reroute(route_of(message, *flow), contact.map(|contact| contact.uri_str));
         if watcher.reachability == Reachability::Lost {
             watcher.reachability = Reachability::Answering;
         }
@@ -221,7 +221,7 @@ impl Presence {
             seized_index: held.seized_index,
             dialog: PackedDialog::new(&held.dialog, &held.event, subscriber)?,
             password: held.password,
-            way: held.way,
+            route: held.route,
             reachability: if here { Reachability::Untried } else { Reachability::Answering },
             until_ms: held.until_ms,
             lifetime_s: held.lifetime_s,
@@ -282,13 +282,13 @@ impl Presence {
 impl Watcher {
     /// Sets the route to the phone, and its remote target if one is given. A route with TLS gives way only
     /// to another one.
-    pub(super) fn reroute(&mut self, way: WatcherRoute, target: Option<&str>) {
-        if !self.way.flow.transport.may_change_to(way.flow.transport) {
+    pub(super) fn reroute(&mut self, route: WatcherRoute, target: Option<&str>) {
+        if !self.route.flow.transport.may_change_to(route.flow.transport) {
             return;
         }
         let has_new_target = target.is_some_and(|target| self.dialog.retarget(target));
-        if has_new_target || self.way != way {
-            self.way = way;
+        if has_new_target || self.route != route {
+            self.route = route;
             self.stored_until_ms = 0;
             // The next NOTIFY does not wait until one on the former route has timed out.
             self.underway = None;
@@ -296,7 +296,7 @@ impl Watcher {
     }
 }
 
-fn way_of(message: &Message, flow: Flow) -> WatcherRoute {
+fn route_of(message: &Message, flow: Flow) -> WatcherRoute {
     let contact = message.contact().ok().flatten().and_then(|c| c.uri().ok());
     let via = message.via().ok();
     let natted = via.zip(contact).is_none_or(|(via, contact)| is_natted(&flow, &via, &contact));

@@ -30,11 +30,11 @@ const CSEQ_MAX: u32 = 1 << 30;
 impl Watcher {
     /// Whether this node keeps serving the subscription although another node's `row` has arrived. A takeover
     /// adds [`STEP`] to the version, so a large lead shows that ours came after that row. If we have neither
-    /// written the row nor found the phone since, we keep it only as the successor (`is_heir`).
-    fn outranks(&self, row: &HeldWatcher, is_heir: bool) -> bool {
+    /// written the row nor found the phone since, we keep it only as the successor (`is_successor`).
+    fn outranks(&self, row: &HeldWatcher, is_successor: bool) -> bool {
         let has_taken_over = self.here && self.version.saturating_sub(row.version) > STEP / 2;
         let has_phone = self.stored_until_ms > 0 || self.reachability == Reachability::Moved;
-        has_taken_over && (is_heir || has_phone)
+        has_taken_over && (is_successor || has_phone)
     }
 }
 
@@ -58,7 +58,7 @@ impl Presence {
             event: watcher.dialog.event().into(),
             seized_index: watcher.seized_index,
             dialog: watcher.dialog.unpack(),
-            way: watcher.way,
+            route: watcher.route,
             version: watcher.version,
             lifetime_s: watcher.lifetime_s,
             until_ms: watcher.stored_until_ms,
@@ -136,7 +136,7 @@ impl Presence {
     }
 
     /// Another node has written or deleted a subscription. `orphan`: that node is gone, and this
-    /// one is its heir.
+    /// one is its successor.
     pub(super) fn watcher_written(
         &mut self,
         now: Instant,
@@ -162,7 +162,7 @@ impl Presence {
         let Some(index) = self.insert(&aor, &held, false) else { return };
         // A subscription without a connection can be served from here at once. If its password is unknown here,
         // it is suspended instead.
-        let inherits = orphan && held.way.flow.conn.is_none();
+        let inherits = orphan && held.route.flow.conn.is_none();
         if inherits && !self.watchers.get(index).is_some_and(|watcher| self.is_revoked(watcher)) {
             return self.inherit(now, index);
         }

@@ -27,7 +27,7 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
         }
     }
     // The pending watchers come first, because there may be no room for all.
-    let is_stream = subject.watcher.is_some_and(|it| it.way.flow.transport.is_reliable());
+    let is_stream = subject.watcher.is_some_and(|it| it.route.flow.transport.is_reliable());
     let room = if is_stream { STREAM_DOCUMENTS_MAX } else { DATAGRAM_DOCUMENTS_MAX };
     let known = subject.notified().map_or(&[][..], |known| known);
     let mut entries = Vec::new();
@@ -36,12 +36,13 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
         if bytes > room {
             break;
         }
-        let before = known.iter().find(|(other, _)| **other == *name).map(|(_, print)| *print);
-        let entry = Entry::new(name, Standing::after(before, is_active));
+        let before =
+            known.iter().find(|(other, _)| **other == *name).map(|(_, state_hash)| *state_hash);
+        let entry = Entry::new(name, WatcherStatus::after(before, is_active));
         bytes += entry.element.len();
         entries.push(entry);
     }
-    let is_datagram_only = subject.watcher.is_some_and(|it| it.way.is_datagram_only());
+    let is_datagram_only = subject.watcher.is_some_and(|it| it.route.is_datagram_only());
     if is_datagram_only && bytes > DATAGRAM_ELEMENTS_MAX {
         return next_part(subject, &entries);
     }
@@ -58,7 +59,7 @@ fn next_part(subject: &Subject<'_>, entries: &[Entry<'_>]) -> Composed {
     let mut conveyed = subject.notified().map(|known| known.to_vec()).unwrap_or_default();
     let known = subject.notified().into_iter().flatten();
     let gone = known.filter(|(name, _)| entries.iter().all(|entry| entry.name != &**name));
-    let gone: Vec<_> = gone.map(|(name, _)| Entry::new(name, Standing::Gone)).collect();
+    let gone: Vec<_> = gone.map(|(name, _)| Entry::new(name, WatcherStatus::Gone)).collect();
     let mut elements = String::new();
     let mut has_more = false;
     for entry in entries.iter().chain(&gone) {
@@ -71,7 +72,7 @@ fn next_part(subject: &Subject<'_>, entries: &[Entry<'_>]) -> Composed {
         }
         elements.push_str(&entry.element);
         conveyed.retain(|(name, _)| **name != *entry.name);
-        if entry.standing != Standing::Gone {
+        if entry.watcher_status != WatcherStatus::Gone {
             conveyed.push(entry.part());
         }
     }
@@ -94,7 +95,7 @@ fn write(subject: &Subject<'_>, state: &str, elements: &str) -> String {
 
 /// The state of a watcher, with the event that has led to it (RFC 3857 §4.7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Standing {
+enum WatcherStatus {
     Pending,
     /// The rules have allowed it at once.
     Subscribed,
@@ -103,15 +104,17 @@ enum Standing {
     Gone,
 }
 
-impl Standing {
-    /// `before` is the fingerprint of the standing that the user was last told.
-    fn after(before: Option<u64>, is_active: bool) -> Standing {
+impl WatcherStatus {
+    /// `before` is the fingerprint of the status that the user was last told.
+    fn after(before: Option<u64>, is_active: bool) -> WatcherStatus {
         if !is_active {
-            Standing::Pending
-        } else if before.is_none_or(|print| print == fingerprint(Standing::Subscribed)) {
-            Standing::Subscribed
+            WatcherStatus::Pending
+        } else if before
+            .is_none_or(|state_hash| state_hash == fingerprint(WatcherStatus::Subscribed))
+        {
+            WatcherStatus::Subscribed
         } else {
-            Standing::Approved
+            WatcherStatus::Approved
         }
     }
 }
@@ -119,17 +122,17 @@ impl Standing {
 /// One watcher in a document.
 struct Entry<'a> {
     name: &'a str,
-    standing: Standing,
+    watcher_status: WatcherStatus,
     element: String,
 }
 
 impl<'a> Entry<'a> {
-    fn new(name: &'a str, standing: Standing) -> Entry<'a> {
-        let (status, event) = match standing {
-            Standing::Pending => ("pending", "subscribe"),
-            Standing::Subscribed => ("active", "subscribe"),
-            Standing::Approved => ("active", "approved"),
-            Standing::Gone => ("terminated", "timeout"),
+    fn new(name: &'a str, watcher_status: WatcherStatus) -> Entry<'a> {
+        let (status, event) = match watcher_status {
+            WatcherStatus::Pending => ("pending", "subscribe"),
+            WatcherStatus::Subscribed => ("active", "subscribe"),
+            WatcherStatus::Approved => ("active", "approved"),
+            WatcherStatus::Gone => ("terminated", "timeout"),
         };
         let mut element = String::from("<watcher");
         xml::attribute(&mut element, "id", &format!("w{:016x}", fingerprint(name)));
@@ -138,11 +141,11 @@ impl<'a> Entry<'a> {
         element.push('>');
         xml::push(&mut element, &uri_of(name));
         element.push_str("</watcher>\n");
-        Entry { name, standing, element }
+        Entry { name, watcher_status, element }
     }
 
     fn part(&self) -> (Arc<str>, u64) {
-        (self.name.into(), fingerprint(self.standing))
+        (self.name.into(), fingerprint(self.watcher_status))
     }
 }
 

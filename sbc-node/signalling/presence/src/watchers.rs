@@ -25,7 +25,7 @@ pub(super) struct Watcher {
     pub(super) dialog: PackedDialog,
     /// The password of the subscriber. A change of it ends the subscription.
     pub(super) password: Option<PasswordId>,
-    pub(super) way: WatcherRoute,
+    pub(super) route: WatcherRoute,
     pub(super) reachability: Reachability,
     pub(super) until_ms: u64,
     /// The seconds granted by the last SUBSCRIBE.

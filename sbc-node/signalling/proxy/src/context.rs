@@ -24,10 +24,10 @@ use super::failure::{Failure, Failures, reason_for_cancel};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
-use super::next_hop::{self, Needs, Pick, WayToTarget, is_bound_to_flow};
+use super::next_hop::{self, HopCandidate, Needs, Pick, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
 use super::response::without_own_via;
-use super::token::{Party, Reach, Siblings, TrunkMark, short_print};
+use super::token::{Party, Reach, Siblings, TrunkMark, short_fingerprint};
 use crate::contract::{Cdr, Output};
 use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
@@ -78,8 +78,8 @@ pub(super) struct Context {
     is_cancelled: bool,
     /// The CDR of a call, until it has its final response.
     cdr: Option<Box<Cdr>>,
-    /// See [`Context::cancel_print`].
-    cancel_print: Option<u64>,
+    /// See [`Context::cancel_fingerprint`].
+    cancel_fingerprint: Option<u64>,
 }
 
 impl Context {
@@ -97,14 +97,14 @@ impl Context {
             received,
             is_cancelled: false,
             cdr: None,
-            cancel_print: None,
+            cancel_fingerprint: None,
         }
     }
 
     /// Set for an INVITE whose Via does not name its source. Some phones behind NAT learn their public address
     /// from our first response, and write it into the Via of their CANCEL, which then matches no transaction.
-    pub(super) fn cancel_print(&self) -> Option<u64> {
-        self.cancel_print
+    pub(super) fn cancel_fingerprint(&self) -> Option<u64> {
+        self.cancel_fingerprint
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -126,7 +126,9 @@ impl Context {
             // answers the sender's CANCEL itself.
             self.manner = Manner::Broadcast;
             if self.request.is(Method::Cancel) && self.request.branches.is_none() {
-                cx.recent.note_settled(short_print(cx.directory.signer.request_print(message)));
+                cx.recent.note_settled(short_fingerprint(
+                    cx.directory.signer.request_fingerprint(message),
+                ));
                 let response = cx.own_response(flow, message, 200, "").finish();
                 cx.answer_statelessly(flow, message, response);
             }
@@ -134,7 +136,8 @@ impl Context {
         if self.request.is(Method::Invite) {
             let Request { message, flow, .. } = &self.request;
             if is_behind_nat(flow, message) && matches!(self.manner, Manner::Stateful(_)) {
-                self.cancel_print = Some(cx.directory.signer.cancel_print(message, flow));
+                self.cancel_fingerprint =
+                    Some(cx.directory.signer.cancel_fingerprint(message, flow));
             }
             self.begin_cdr(cx);
         }
@@ -182,7 +185,7 @@ impl Context {
                 None => cx.routing.claim_source(cx.now, source, &mut self.claims),
             };
             if let Some(request) = wait {
-                let id = Ticket::new(self.id, 0).question();
+                let id = Ticket::new(self.id, 0).query();
                 return cx.outbox.outputs.push_back(Output::RequestCapacity { id, request });
             }
             // The proxy knows no dialogs, so the permit counts only in the rates.
@@ -216,10 +219,11 @@ impl Context {
             let flow = front::current_flow(cx, flow, fork.trunk.as_deref(), message);
             let uri = if self.request.is_addressed { None } else { routes.next_uri(message) };
             let name = self.request.peer_name.as_deref();
-            fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri, name);
+            fork.candidates =
+                next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri, name);
         }
-        if let Some(way) = next_hop::of_moved_party(cx, message, &party) {
-            fork.ways.insert(0, way);
+        if let Some(candidate) = next_hop::of_moved_party(cx, message, &party) {
+            fork.candidates.insert(0, candidate);
         }
         self.forks.push(fork);
         self.advance(cx, 0, None);
@@ -230,7 +234,7 @@ impl Context {
         let Request { message, routes, .. } = &self.request;
         let mut fork = Fork::new(None, TrunkMark::default(), Reach::Source);
         if let Some(uri) = routes.next_uri(message) {
-            fork.ways = next_hop::of_relay(cx, interface, self.needs(cx), message, &uri);
+            fork.candidates = next_hop::of_relay(cx, interface, self.needs(cx), message, &uri);
         }
         self.forks.push(fork);
         self.advance(cx, 0, None);
@@ -262,8 +266,8 @@ impl Context {
     fn fork_at_once(&mut self, cx: &mut Cx<'_>, breadth: u32) {
         let count = self.targets.plan().map_or(0, |plan| plan.targets.len());
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        for place in 0..count {
-            self.add_fork(cx, Some(breadth / count + u32::from(place < breadth % count)));
+        for position in 0..count {
+            self.add_fork(cx, Some(breadth / count + u32::from(position < breadth % count)));
         }
         for at in 0..self.forks.len() {
             self.claim(cx, at);
@@ -272,11 +276,11 @@ impl Context {
 
     /// Adds the fork for the next target of the plan.
     fn add_fork(&mut self, cx: &Cx<'_>, breadth: Option<u32>) {
-        let place = self.forks.len();
-        let Some(hop) = self.targets.hop(Some(place)) else { return };
+        let position = self.forks.len();
+        let Some(hop) = self.targets.hop(Some(position)) else { return };
         let mark = cx.directory.signer.trunk(hop.trunk.name());
         let mut fork = Fork::new(Some(hop.trunk.clone()), mark, Reach::peer(hop.peer));
-        fork.hop = Some(place);
+        fork.hop = Some(position);
         fork.breadth = breadth;
         self.forks.push(fork);
     }
@@ -306,19 +310,19 @@ impl Context {
         let (Stage::Claiming, Some(hop)) = (fork.stage(), plan.targets.get(at)) else { return };
         if self.request.is_call() {
             if let Some(request) = cx.routing.claim_hop(cx.now, plan, (at, hop), &mut self.claims) {
-                let id = Ticket::new(self.id, at).question();
+                let id = Ticket::new(self.id, at).query();
                 return cx.outbox.outputs.push_back(Output::RequestCapacity { id, request });
             }
             if cx.routing.admit_hop(cx.now, plan, hop, &mut self.claims).is_err() {
                 return self.end(cx, at, Failure::Own(503), false);
             }
         }
-        let Some(ways) = next_hop::of_hop(cx, hop, needs) else {
+        let Some(candidates) = next_hop::of_hop(cx, hop, needs) else {
             return self.end(cx, at, Failure::Own(480), false);
         };
-        fork.ways = ways;
+        fork.candidates = candidates;
         if has_next_cell {
-            fork.ways.truncate(ADDRESSES_TRIED_MAX);
+            fork.candidates.truncate(ADDRESSES_TRIED_MAX);
         }
         self.advance(cx, at, None);
     }
@@ -336,16 +340,16 @@ impl Context {
     /// Ends the fork if none is left. `failure` is the result of the previous next hop.
     fn advance(&mut self, cx: &mut Cx<'_>, at: usize, mut failure: Option<Failure>) {
         while let Some(fork) = self.forks.get_mut(at)
-            && !fork.ways.is_empty()
+            && !fork.candidates.is_empty()
         {
-            match fork.ways.remove(0) {
-                WayToTarget::Name(lookup) => {
+            match fork.candidates.remove(0) {
+                HopCandidate::Name(lookup) => {
                     let (query, pick) = *lookup;
                     fork.enter(cx, Stage::Resolving(pick));
-                    let id = Ticket::new(self.id, at).question();
+                    let id = Ticket::new(self.id, at).query();
                     return cx.outbox.outputs.push_back(Output::Resolve { id, query });
                 }
-                WayToTarget::To(dest) => match self.send(cx, at, dest) {
+                HopCandidate::To(dest) => match self.send(cx, at, dest) {
                     Ok(()) if self.manner == Manner::Broadcast => {}
                     Ok(()) => return,
                     Err(status) => failure = failure.or(Some(Failure::Own(status))),
@@ -360,26 +364,26 @@ impl Context {
         let needs = self.needs(cx);
         let Some(fork) = self.forks.get_mut(at) else { return };
         let Stage::Resolving(pick) = *fork.stage() else { return };
-        let mut ways = match (pick, self.targets.hop(fork.hop)) {
+        let mut candidates = match (pick, self.targets.hop(fork.hop)) {
             (Pick::All, Some(hop)) => next_hop::of_servers(cx, hop, needs, targets.to_vec()),
             (pick, _) => next_hop::picked(cx, pick, fork.trunk.as_deref(), targets),
         };
         if self.manner == Manner::Broadcast
             && let Some(breadth) = &mut fork.breadth
         {
-            ways.truncate(*breadth as usize);
-            *breadth /= u32::try_from(ways.len()).unwrap_or(u32::MAX).max(1);
+            candidates.truncate(*breadth as usize);
+            *breadth /= u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
         }
-        ways.append(&mut fork.ways);
-        fork.ways = ways;
+        candidates.append(&mut fork.candidates);
+        fork.candidates = candidates;
         self.advance(cx, at, None);
         self.conclude(cx);
     }
 
-    /// Sends the request by one way.
+    /// Sends the request to one next hop.
     ///
     /// # Errors
-    /// The way is unusable: the status for the sender if no other way does better.
+    /// The next hop is unusable: the status for the sender if no other one does better.
     fn send(&mut self, cx: &mut Cx<'_>, at: usize, dest: Destination) -> Result<(), u16> {
         let directory = cx.directory;
         let socket = directory.socket_to(&dest).ok_or(500_u16)?;
@@ -394,16 +398,16 @@ impl Context {
         let message = &self.request.message;
         let call_id = message.header(HeaderName::CallId).unwrap_or("");
         let hint = cx.txn.ids_ref().hints().of_call_id(call_id.as_bytes());
-        let print = directory.signer.request_print(message);
+        let hash = directory.signer.request_fingerprint(message);
         // The branch is computed from the request and the target, so a retransmission, a CANCEL or the ACK of a
         // failure gets the same one on any node (RFC 3261 §16.11).
-        let branch = Branch::derived(hint, directory.signer.branch(print, fork.mark, &target));
+        let branch = Branch::derived(hint, directory.signer.branch(hash, fork.mark, &target));
         if !self.request.goes_by(branch) {
             return Ok(());
         }
         let Fork { mark: trunk, reach, breadth, .. } = *fork;
         let hop = self.targets.hop(fork.hop);
-        let siblings = self.siblings(cx, fork, socket, print);
+        let siblings = self.siblings(cx, fork, socket, hash);
         let number = match hop {
             Some(hop) => Some(hop.numbers.ruri.as_str()),
             None => self.targets.plan().map(Plan::called),
@@ -460,12 +464,12 @@ impl Context {
     /// What our Via must record about the other branches of a routed INVITE, for a node that inherits the call.
     /// `None` for a single branch. Also `None` if that node could not serve the caller: it would neither reach
     /// a caller on a connection, nor match the CANCEL of an RFC 2543 peer.
-    fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket, print: u64) -> Option<Siblings> {
+    fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket, hash: u64) -> Option<Siblings> {
         let Request { message, flow, options, breadth, .. } = &self.request;
         if fork.hop.is_none() || options.stateless || !self.request.is(Method::Invite) {
             return None;
         }
-        let has_more = self.has_next_target(cx) || !fork.ways.is_empty();
+        let has_more = self.has_next_target(cx) || !fork.candidates.is_empty();
         let has_successor = has_more && cx.directory.is_here(socket);
         // The branch to the address before is still the open one.
         let is_alone = self.forks.len() == 1 && !has_successor && fork.open_branch().is_none();
@@ -474,7 +478,7 @@ impl Context {
             return None;
         }
         let at_once = if breadth.is_some() { u8::try_from(self.forks.len()).ok()? } else { 1 };
-        Some(Siblings { at_once, has_successor, print: short_print(print) })
+        Some(Siblings { at_once, has_successor, fingerprint: short_fingerprint(hash) })
     }
 
     fn is_first_branch(&self, at: usize) -> bool {
@@ -522,9 +526,9 @@ impl Context {
     fn send_statelessly(&mut self, cx: &mut Cx<'_>, at: usize, dest: Destination, data: Bytes) {
         let ticket = Ticket::new(self.id, at);
         // Only the edge knows whether a token's connection is still there, and nobody would repeat this request
-        // by another way.
+        // through another next hop.
         if let (Destination::Flow(_), Some(fork)) = (dest, self.forks.get_mut(at))
-            && !fork.ways.is_empty()
+            && !fork.candidates.is_empty()
         {
             let transmit = Transmit { dest, data, token: Some(ticket.send_token()) };
             cx.outbox.outputs.push_back(Output::Transmit(transmit));
@@ -534,8 +538,8 @@ impl Context {
         }
         if self.request.is_call() {
             let Request { message, flow, .. } = &self.request;
-            cx.recent
-                .note_call(cx.now, cx.directory.signer.repeat_print(message, flow.remote.ip()));
+            let fingerprint = cx.directory.signer.repeat_fingerprint(message, flow.remote.ip());
+            cx.recent.note_call(cx.now, fingerprint);
         }
         cx.txn.transmit(dest, data);
         self.close(cx, None);
@@ -680,7 +684,8 @@ impl Context {
                 matches!(failure, Failure::Unsent(_)) && branch.progress == Progress::None
             }
         };
-        if self.search == Search::Open && is_of_address && !has_rung && !fork.ways.is_empty() {
+        if self.search == Search::Open && is_of_address && !has_rung && !fork.candidates.is_empty()
+        {
             cx.outbox.stats.failovers += 1;
             self.advance(cx, at, Some(failure));
         } else {

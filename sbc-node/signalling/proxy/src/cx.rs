@@ -22,12 +22,12 @@ use crate::timer::TimerWheel;
 use crate::transaction::{PROXY_TOKEN, TransactionLayer};
 
 /// Marks a resolution or a request for capacity as the proxy's.
-const QUESTION: u64 = 1 << 60;
+const QUERY: u64 = 1 << 60;
 const FORK_BITS: u32 = 8;
 /// Begins the To tag of the proxy's own responses.
 const TAG_PREFIX: &str = "pxy";
 
-/// Names a fork of a response context in transactions, timers and questions to the edge.
+/// Names a fork of a response context in transactions, timers and queries to the edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticket(u64);
 
@@ -45,13 +45,13 @@ impl Ticket {
         usize::from(self.0.to_le_bytes()[0])
     }
 
-    pub(super) fn question(self) -> ResolveId {
-        ResolveId(QUESTION | self.0)
+    pub(super) fn query(self) -> ResolveId {
+        ResolveId(QUERY | self.0)
     }
 
-    /// `None` for the question of another part, each of which has a higher bit or none.
-    pub(super) fn of_question(id: ResolveId) -> Option<Ticket> {
-        (id.0 / QUESTION == 1).then_some(Ticket(id.0 % QUESTION))
+    /// `None` for the query of another part, each of which has a higher bit or none.
+    pub(super) fn of_query(id: ResolveId) -> Option<Ticket> {
+        (id.0 / QUERY == 1).then_some(Ticket(id.0 % QUERY))
     }
 
     pub(super) fn send_token(self) -> SendToken {

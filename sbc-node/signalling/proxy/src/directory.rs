@@ -117,8 +117,8 @@ impl Directory {
         };
         let interface = self.interface(id)?;
         let listener = interface.listener_for(&target)?;
-        let place = interface.listeners.iter().position(|own| std::ptr::eq(own, listener))?;
-        self.sockets.get(usize::from(id.0))?.get(place)
+        let position = interface.listeners.iter().position(|own| std::ptr::eq(own, listener))?;
+        self.sockets.get(usize::from(id.0))?.get(position)
     }
 
     pub(super) fn socket_of(&self, flow: &Flow) -> Option<&Socket> {

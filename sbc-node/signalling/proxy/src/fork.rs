@@ -1,11 +1,11 @@
-//! One target of a request: its ways, its open branch, and the timer that limits the wait for it.
+//! One target of a request: its next hops, its open branch, and the timer that limits the wait for it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::cx::{Cx, Ticket};
 use super::failure::Failure;
-use super::next_hop::{Pick, Ways, is_bound_to_flow};
+use super::next_hop::{HopCandidates, Pick, is_bound_to_flow};
 use super::token::{Reach, TrunkMark};
 use crate::net::{Destination, SendError, Target, Transport};
 use crate::routing::Trunk;
@@ -22,12 +22,12 @@ pub(super) struct Fork {
     pub(super) trunk: Option<Arc<Trunk>>,
     pub(super) mark: TrunkMark,
     pub(super) reach: Reach,
-    /// Its place in the plan; `None` for the party of a token.
+    /// Its position in the plan; `None` for the party of a token.
     pub(super) hop: Option<usize>,
     /// Its part of the request's Max-Breadth.
     pub(super) breadth: Option<u32>,
-    /// The ways that are still untried.
-    pub(super) ways: Ways,
+    /// The next hops that are still untried.
+    pub(super) candidates: HopCandidates,
     stage: Stage,
     timer: Option<TimerKey>,
 }
@@ -64,7 +64,16 @@ pub(super) enum Progress {
 impl Fork {
     pub(super) fn new(trunk: Option<Arc<Trunk>>, mark: TrunkMark, reach: Reach) -> Fork {
         let stage = Stage::Claiming;
-        Fork { trunk, mark, reach, hop: None, breadth: None, ways: Ways::new(), stage, timer: None }
+        Fork {
+            trunk,
+            mark,
+            reach,
+            hop: None,
+            breadth: None,
+            candidates: HopCandidates::new(),
+            stage,
+            timer: None,
+        }
     }
 
     pub(super) fn stage(&self) -> &Stage {
@@ -123,7 +132,7 @@ impl Fork {
     ) -> Option<Instant> {
         let trunk = self.routed_trunk().map(|trunk| &trunk.config);
         let no_answer = trunk.and_then(|trunk| trunk.failover.no_answer);
-        let may_go_on = has_next_target || !self.ways.is_empty();
+        let may_go_on = has_next_target || !self.candidates.is_empty();
         // A front does not give up early on its last cell, which may be in a takeover or only slow.
         let no_answer = if cx.directory.is_front() && !may_go_on { None } else { no_answer };
         if !is_invite {

@@ -20,7 +20,7 @@ use crate::sip::{
 };
 use crate::transaction::reply_route_to_source;
 
-/// One copy of a request, and its way.
+/// One copy of a request, and its next hop.
 pub(super) struct Departure<'a> {
     pub(super) socket: &'a Socket,
     pub(super) dest: Destination,
@@ -69,7 +69,7 @@ pub(super) fn write(
         flow: arrival.mark_flow(&request.flow),
         responder: Responder { trunk: departure.trunk, host },
         reply_port: arrival.flow_to(&reply).remote.port(),
-        loop_print: request.loop_print,
+        loop_fingerprint: request.loop_fingerprint,
         siblings: departure.siblings,
         credentials: Credentials::of(message),
         is_stateless: request.options.stateless,

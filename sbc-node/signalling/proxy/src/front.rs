@@ -45,11 +45,11 @@ pub(super) fn party(
         None => ("", Reach::Source),
     };
     let group = cx.directory.socket_of(link).map_or(0, |socket| socket.listener.group);
-    let way = cx.directory.interface(interface).and_then(|own| {
+    let egress = cx.directory.interface(interface).and_then(|own| {
         let dest = Destination::Target { interface, target: own.from_group(peer, group) };
         Some((cx.directory.socket_to(&dest)?, dest))
     });
-    let Some((socket, dest)) = way else {
+    let Some((socket, dest)) = egress else {
         return Err(Refusal::new(500, "the front has no listener for the transport of its peer"));
     };
     let trunk = cx.directory.signer.trunk(trunk);

@@ -15,7 +15,7 @@ use super::cx::{Cx, Ticket};
 use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::request::Branches;
 use super::response::{learn, reply_flow, without_own_via};
-use super::token::{Siblings, ViaToken, concerns, short_print, uri_in};
+use super::token::{Siblings, ViaToken, concerns, short_fingerprint, uri_in};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, Builder, HeaderName, Limits, Message, Method};
@@ -30,8 +30,8 @@ pub(super) struct OwnRequest {
     pub(super) flow: Flow,
     pub(super) message: Message,
     pub(super) branches: Branches,
-    /// The loop print of the INVITE. A target has written the parts of `message`, and must not steer it by them.
-    pub(super) loop_print: Option<u32>,
+    /// The loop fingerprint of the INVITE. A target has written the parts of `message`, and must not steer it by them.
+    pub(super) loop_fingerprint: Option<u32>,
 }
 
 /// Each call has a server transaction, whose table bounds them.
@@ -118,12 +118,12 @@ impl InheritedCalls {
         token: &ViaToken,
         last_id: &mut u64,
     ) -> Option<u64> {
-        let Siblings { at_once, print, .. } = token.siblings?;
-        if response.status()? < 200 || cx.recent.is_settled(print) {
+        let Siblings { at_once, fingerprint, .. } = token.siblings?;
+        if response.status()? < 200 || cx.recent.is_settled(fingerprint) {
             return None;
         }
         if at_once < 2 && !may_be_given_up(response, token) {
-            cx.recent.note_settled(print);
+            cx.recent.note_settled(fingerprint);
             return None;
         }
         // The caller's CANCEL and ACK go to the node that holds its address.
@@ -267,8 +267,8 @@ impl Invite {
         }
         let message = sip::parse(out.finish(), &Limits::NONE).ok()?;
         sip::validate_for_proxy(&message).ok()?;
-        let print = short_print(cx.directory.signer.request_print(&message));
-        if print != token.siblings?.print || message.to_tag().is_some() {
+        let fingerprint = short_fingerprint(cx.directory.signer.request_fingerprint(&message));
+        if fingerprint != token.siblings?.fingerprint || message.to_tag().is_some() {
             return None;
         }
         Some(Invite { message, flow: cx.directory.flow(&token.flow)?, token: *token })
@@ -280,7 +280,8 @@ impl Invite {
 
     /// Whether the signed parts of a response are those of this call.
     fn fits(&self, response: &Message, token: &ViaToken) -> bool {
-        token.loop_print == self.token.loop_print && response.call_id() == self.message.call_id()
+        token.loop_fingerprint == self.token.loop_fingerprint
+            && response.call_id() == self.message.call_id()
     }
 
     fn ack(&self, failure: &Message, branch: Branch) -> Option<OwnRequest> {
@@ -289,7 +290,12 @@ impl Invite {
     }
 
     fn own_request(&self, message: Message, branches: Branches) -> OwnRequest {
-        OwnRequest { flow: self.flow, message, branches, loop_print: self.token.loop_print }
+        OwnRequest {
+            flow: self.flow,
+            message,
+            branches,
+            loop_fingerprint: self.token.loop_fingerprint,
+        }
     }
 }
 

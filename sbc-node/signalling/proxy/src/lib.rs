@@ -100,8 +100,8 @@ pub struct Proxy {
 #[derive(Default)]
 struct Contexts {
     open: HashMap<u64, Box<Context>>,
-    /// The ids of the open contexts that have a [`Context::cancel_print`].
-    by_cancel_print: HashMap<u64, u64>,
+    /// The ids of the open contexts that have a [`Context::cancel_fingerprint`].
+    by_cancel_fingerprint: HashMap<u64, u64>,
     inherited: InheritedCalls,
     last_id: u64,
 }
@@ -197,12 +197,12 @@ impl Proxy {
                 }
             }
             Input::Resolved { id, result } => {
-                let Some(ticket) = Ticket::of_question(*id) else { return false };
+                let Some(ticket) = Ticket::of_query(*id) else { return false };
                 let targets = result.as_deref().unwrap_or_default();
                 contexts.with(ticket, |context| context.resolved(cx, ticket.fork(), targets));
             }
             Input::CapacityAnswered { id } => {
-                let Some(ticket) = Ticket::of_question(*id) else { return false };
+                let Some(ticket) = Ticket::of_query(*id) else { return false };
                 contexts.with(ticket, |context| context.capacity_answered(cx, ticket.fork()));
             }
             Input::ConnClosed { flow } => {
@@ -296,8 +296,9 @@ impl Contexts {
         }
         // Some phones behind NAT change the Via in their CANCEL, so it is also matched by a fingerprint.
         if message.method() == Some(&Method::Cancel)
-            && let Some(&id) =
-                self.by_cancel_print.get(&cx.directory.signer.cancel_print(&message, &flow))
+            && let Some(&id) = self
+                .by_cancel_fingerprint
+                .get(&cx.directory.signer.cancel_fingerprint(&message, &flow))
         {
             let response = cx.own_response(&flow, &message, 200, "").finish();
             cx.answer_statelessly(&flow, &message, response);
@@ -332,7 +333,7 @@ impl Contexts {
     fn send_own(&mut self, cx: &mut Cx<'_>, own: OwnRequest) {
         let examined = request::examine(cx, own.flow, &own.message, None, Some(own.branches));
         let Ok(Some((request, targets))) = examined else { return };
-        if request.loop_print != own.loop_print || request.breadth.is_none() {
+        if request.loop_fingerprint != own.loop_fingerprint || request.breadth.is_none() {
             return;
         }
         let has_room = self.open.len() < cx.txn.config().max_servers;
@@ -347,8 +348,8 @@ impl Contexts {
             return;
         }
         if has_room {
-            if let Some(print) = context.cancel_print() {
-                self.by_cancel_print.insert(print, self.last_id);
+            if let Some(fingerprint) = context.cancel_fingerprint() {
+                self.by_cancel_fingerprint.insert(fingerprint, self.last_id);
             }
             self.open.insert(self.last_id, Box::new(context));
         } else {
@@ -361,8 +362,8 @@ impl Contexts {
         let Some(context) = self.open.get_mut(&ticket.context()) else { return };
         operation(context);
         if context.is_over() {
-            if let Some(print) = context.cancel_print() {
-                self.by_cancel_print.remove(&print);
+            if let Some(fingerprint) = context.cancel_fingerprint() {
+                self.by_cancel_fingerprint.remove(&fingerprint);
             }
             self.open.remove(&ticket.context());
         }

@@ -2,15 +2,15 @@
 //!
 //! A Record-Route cannot change, so only this node knows. The table has a fixed size.
 
-use super::recent::place_of;
+use super::recent::slot_of;
 use super::token::{FlowMark, Signer};
 use crate::sip::Message;
 
-/// A party replaces an earlier one with the same place, which the token then leads to its first flow again.
-const PLACES: usize = 1 << 14;
+/// A party replaces an earlier one with the same slot, which the token then leads to its first flow again.
+const SLOTS: usize = 1 << 14;
 
-/// The print of each party's dialog, and its last flow. Empty until the first one moves. The tags do not choose
-/// the place, or one token could take all.
+/// The fingerprint of each party's dialog, and its last flow. Empty until the first one moves. The tags do not choose
+/// the slot, or one token could take all.
 #[derive(Default)]
 pub(super) struct MovedParties(Vec<Option<(u64, FlowMark)>>);
 
@@ -33,17 +33,17 @@ impl MovedParties {
         }
         let has_moved = flow != *first;
         if has_moved {
-            self.0.resize(PLACES, None);
+            self.0.resize(SLOTS, None);
         } else if self.0.is_empty() {
             return;
         }
-        let party = signer.party_print(request, first);
-        let print = signer.dialog_print(request, party);
-        let Some(place) = self.0.get_mut(place_of(party, PLACES)) else { return };
+        let party = signer.party_fingerprint(request, first);
+        let fingerprint = signer.dialog_fingerprint(request, party);
+        let Some(slot) = self.0.get_mut(slot_of(party, SLOTS)) else { return };
         if has_moved {
-            *place = Some((print, flow));
+            *slot = Some((fingerprint, flow));
         } else {
-            place.take_if(|(own, _)| *own == print);
+            slot.take_if(|(own, _)| *own == fingerprint);
         }
     }
 
@@ -57,9 +57,9 @@ impl MovedParties {
         if self.0.is_empty() {
             return None;
         }
-        let party = signer.party_print(request, first);
-        let print = signer.dialog_print(request, party);
-        let (own, flow) = (*self.0.get(place_of(party, PLACES))?)?;
-        (own == print).then_some(flow)
+        let party = signer.party_fingerprint(request, first);
+        let fingerprint = signer.dialog_fingerprint(request, party);
+        let (own, flow) = (*self.0.get(slot_of(party, SLOTS))?)?;
+        (own == fingerprint).then_some(flow)
     }
 }

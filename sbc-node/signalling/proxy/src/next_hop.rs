@@ -18,13 +18,13 @@ use crate::sip::{Message, Scheme, UriRef};
 const ADDRESSES_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(super) enum WayToTarget {
+pub(super) enum HopCandidate {
     To(Destination),
     Name(Box<(ResolveQuery, Pick)>),
 }
 
-/// The ways to one target, best first.
-pub(super) type Ways = SmallVec<[WayToTarget; 2]>;
+/// The next hops for one target, best first.
+pub(super) type HopCandidates = SmallVec<[HopCandidate; 2]>;
 
 /// The use of the addresses that a name has.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub(super) enum Pick {
     Relay(InterfaceId, Needs),
 }
 
-/// The demands of a request on the ways to a route's target.
+/// The demands of a request on the next hops for a route's target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needs {
     /// The address group at which it has arrived.
@@ -50,8 +50,8 @@ pub(super) struct Needs {
     pub(super) is_broadcast: bool,
 }
 
-/// The ways to the target of a route; `None` if it lacks TLS that is needed.
-pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
+/// The next hops for the target of a route; `None` if it lacks TLS that is needed.
+pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<HopCandidates> {
     match hop.next_hop(needs.tls) {
         NextHop::Unusable => None,
         NextHop::Name(query) => {
@@ -63,7 +63,7 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
                 known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
                 return Some(of_servers(cx, hop, needs, known));
             }
-            Some(smallvec![WayToTarget::Name(Box::new((query, Pick::All)))])
+            Some(smallvec![HopCandidate::Name(Box::new((query, Pick::All)))])
         }
         NextHop::Address(target) if cx.routing.servers().are_well() => {
             Some(near(cx, hop, needs.group, target).into_iter().collect())
@@ -72,8 +72,13 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
     }
 }
 
-/// The ways to the servers of a route's target, those in trouble last.
-pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<Target>) -> Ways {
+/// The next hops for the servers of a route's target, those in trouble last.
+pub(super) fn of_servers(
+    cx: &Cx<'_>,
+    hop: &Hop,
+    needs: Needs,
+    mut targets: Vec<Target>,
+) -> HopCandidates {
     if !needs.is_broadcast {
         cx.routing.arrange(cx.now, hop, needs.precedence, &mut targets);
     }
@@ -86,26 +91,26 @@ pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<
 
 /// The next hop for `target`, sent from the address group at which the request arrived. One node then has both
 /// sides after a takeover.
-fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<WayToTarget> {
+fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<HopCandidate> {
     let interface = cx.directory.interface(hop.trunk.config.interface)?;
     let target = interface.from_group(target, group);
-    Some(WayToTarget::To(Destination::Target { interface: interface.id, target }))
+    Some(HopCandidate::To(Destination::Target { interface: interface.id, target }))
 }
 
-/// The ways to the host of a URI (RFC 3263), for a relaying route. `maddr` is not followed.
+/// The next hops for the host of a URI (RFC 3263), for a relaying route. `maddr` is not followed.
 pub(super) fn of_relay(
     cx: &Cx<'_>,
     interface: InterfaceId,
     needs: Needs,
     request: &Message,
     uri: &UriRef<'_>,
-) -> Ways {
+) -> HopCandidates {
     let mut transport = None;
     if let Some(name) = uri.params().get("transport") {
         transport = Transport::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(name));
         // A WebSocket client accepts no connections (RFC 7118 §5).
         if matches!(transport, None | Some(Transport::Ws | Transport::Wss)) {
-            return Ways::new();
+            return HopCandidates::new();
         }
     }
     let sips = needs.tls || uri.scheme() == Scheme::Sips;
@@ -126,15 +131,15 @@ pub(super) fn of_relay(
         // The CANCEL and the answer to a challenge must find the same server.
         affinity: Some(Affinity::of(request.call_id().unwrap_or(""))),
     };
-    smallvec![WayToTarget::Name(Box::new((query, Pick::Relay(interface, needs))))]
+    smallvec![HopCandidate::Name(Box::new((query, Pick::Relay(interface, needs))))]
 }
 
-fn relayed(cx: &Cx<'_>, id: InterfaceId, needs: Needs, targets: &[Target]) -> Ways {
-    let Some(interface) = cx.directory.interface(id) else { return Ways::new() };
+fn relayed(cx: &Cx<'_>, id: InterfaceId, needs: Needs, targets: &[Target]) -> HopCandidates {
+    let Some(interface) = cx.directory.interface(id) else { return HopCandidates::new() };
     let targets = targets.iter().map(|target| interface.from_group(*target, needs.group));
-    let ways = targets.map(|target| Destination::Target { interface: id, target });
-    let usable = ways.filter(|dest| may_relay_to(cx, dest));
-    usable.take(ADDRESSES_MAX).map(WayToTarget::To).collect()
+    let candidates = targets.map(|target| Destination::Target { interface: id, target });
+    let usable = candidates.filter(|dest| may_relay_to(cx, dest));
+    usable.take(ADDRESSES_MAX).map(HopCandidate::To).collect()
 }
 
 /// Whoever controls a name chooses its addresses. So a relay reaches only single other hosts: no group, no
@@ -157,7 +162,7 @@ fn may_relay_to(cx: &Cx<'_>, dest: &Destination) -> bool {
     !cx.directory.is_own_host(ip) && !cx.directory.config.elsewhere.is_member(ip)
 }
 
-/// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the
+/// The next hops for the party of a token: its connection, the address in `uri` if its trunk has that, and the
 /// address of its flow. `trunk` is `None` if a reload has removed it. `name` is the party's host name, if a cell
 /// has given one.
 pub(super) fn of_party(
@@ -167,34 +172,35 @@ pub(super) fn of_party(
     trunk: Option<&Trunk>,
     uri: Option<UriRef<'_>>,
     name: Option<&str>,
-) -> Ways {
+) -> HopCandidates {
     let reach = party.reach;
-    let mut ways = Ways::new();
+    let mut candidates = HopCandidates::new();
     if flow.conn.is_some() {
-        ways.push(WayToTarget::To(Destination::Flow(*flow)));
+        candidates.push(HopCandidate::To(Destination::Flow(*flow)));
     }
     if !is_bound_to_flow(reach, trunk)
         && let Some((trunk, uri)) = trunk.zip(uri)
     {
-        ways.extend(of_uri(cx, flow, party, trunk, &uri));
+        candidates.extend(of_uri(cx, flow, party, trunk, &uri));
     }
     if flow.conn.is_none() {
-        let way = name.and_then(|name| of_renamed_peer(flow, reach, trunk, name));
-        let way = way.or_else(|| of_relayed_party(flow, trunk, uri));
-        ways.push(
-            way.unwrap_or_else(|| of_address(flow.interface, Target::of_flow(flow), reach, trunk)),
-        );
+        let candidate = name.and_then(|name| of_renamed_peer(flow, reach, trunk, name));
+        let candidate = candidate.or_else(|| of_relayed_party(flow, trunk, uri));
+        candidates
+            .push(candidate.unwrap_or_else(|| {
+                of_address(flow.interface, Target::of_flow(flow), reach, trunk)
+            }));
     }
-    ways
+    candidates
 }
 
-/// The way to a TLS peer that a cell knows by another name than the front's configuration does.
+/// The next hop for a TLS peer that a cell knows by another name than the front's configuration does.
 fn of_renamed_peer(
     flow: &Flow,
     reach: Reach,
     trunk: Option<&Trunk>,
     name: &str,
-) -> Option<WayToTarget> {
+) -> Option<HopCandidate> {
     let own = trunk.and_then(|trunk| named_peer(trunk, reach));
     if !flow.transport.is_secure() || own.is_some_and(|it| it.host.eq_ignore_ascii_case(name)) {
         return None;
@@ -202,8 +208,8 @@ fn of_renamed_peer(
     Some(checked_against(flow, name, None, false))
 }
 
-/// The way to the address of a flow, whose certificate must be valid for `host`.
-fn checked_against(flow: &Flow, host: &str, port: Option<u16>, sips: bool) -> WayToTarget {
+/// The next hop for the address of a flow, whose certificate must be valid for `host`.
+fn checked_against(flow: &Flow, host: &str, port: Option<u16>, sips: bool) -> HopCandidate {
     let query = ResolveQuery {
         host: host.to_owned(),
         port,
@@ -213,16 +219,16 @@ fn checked_against(flow: &Flow, host: &str, port: Option<u16>, sips: bool) -> Wa
         affinity: None,
     };
     let pick = Pick::DomainFor(flow.interface, Target::of_flow(flow));
-    WayToTarget::Name(Box::new((query, pick)))
+    HopCandidate::Name(Box::new((query, pick)))
 }
 
-/// The way to a party that a relay has reached by TLS. No peer of a trunk names that party, so its certificate
+/// The next hop for a party that a relay has reached by TLS. No peer of a trunk names that party, so its certificate
 /// is checked against the name in the URI.
 fn of_relayed_party(
     flow: &Flow,
     trunk: Option<&Trunk>,
     uri: Option<UriRef<'_>>,
-) -> Option<WayToTarget> {
+) -> Option<HopCandidate> {
     if !flow.transport.is_secure() || trunk.is_some_and(|it| !it.config.peers.is_empty()) {
         return None;
     }
@@ -231,9 +237,13 @@ fn of_relayed_party(
 }
 
 /// The flow from which a party has sent its last request, if its token has another.
-pub(super) fn of_moved_party(cx: &Cx<'_>, request: &Message, party: &Party) -> Option<WayToTarget> {
+pub(super) fn of_moved_party(
+    cx: &Cx<'_>,
+    request: &Message,
+    party: &Party,
+) -> Option<HopCandidate> {
     let flow = cx.directory.flow(&cx.moved.flow(&cx.directory.signer, request, &party.flow)?)?;
-    Some(WayToTarget::To(match flow.conn {
+    Some(HopCandidate::To(match flow.conn {
         Some(_) => Destination::Flow(flow),
         None => Destination::Target { interface: flow.interface, target: Target::of_flow(&flow) },
     }))
@@ -251,7 +261,7 @@ fn of_uri(
     party: &Party,
     trunk: &Trunk,
     uri: &UriRef<'_>,
-) -> Option<WayToTarget> {
+) -> Option<HopCandidate> {
     let transport = transport_of(uri, flow.transport)?;
     let Some(ip) = uri.ip() else {
         // Only a connection that the party has opened leaves us without an address to send to.
@@ -264,7 +274,7 @@ fn of_uri(
             interface: flow.interface,
             affinity: None,
         };
-        return Some(WayToTarget::Name(Box::new((query, Pick::OfTrunk(*flow, party.own_port)))));
+        return Some(HopCandidate::Name(Box::new((query, Pick::OfTrunk(*flow, party.own_port)))));
     };
     let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
     let target = Target { transport, addr, ..Target::of_flow(flow) };
@@ -298,7 +308,7 @@ fn of_address(
     target: Target,
     reach: Reach,
     trunk: Option<&Trunk>,
-) -> WayToTarget {
+) -> HopCandidate {
     let peer = match trunk {
         Some(trunk) if target.transport.is_secure() => named_peer(trunk, reach),
         Some(_) | None => None,
@@ -307,9 +317,9 @@ fn of_address(
         Some(peer) => {
             let query =
                 ResolveQuery { transport: Some(target.transport), ..peer.resolve_query(interface) };
-            WayToTarget::Name(Box::new((query, Pick::DomainFor(interface, target))))
+            HopCandidate::Name(Box::new((query, Pick::DomainFor(interface, target))))
         }
-        None => WayToTarget::To(Destination::Target { interface, target }),
+        None => HopCandidate::To(Destination::Target { interface, target }),
     }
 }
 
@@ -322,22 +332,27 @@ fn named_peer(trunk: &Trunk, reach: Reach) -> Option<&Peer> {
     chosen.or(peers.first()).filter(|peer| peer.ip().is_none())
 }
 
-/// The ways that the addresses of a name give to the party of a token.
-pub(super) fn picked(cx: &Cx<'_>, pick: Pick, trunk: Option<&Trunk>, targets: &[Target]) -> Ways {
+/// The next hops that the addresses of a name give to the party of a token.
+pub(super) fn picked(
+    cx: &Cx<'_>,
+    pick: Pick,
+    trunk: Option<&Trunk>,
+    targets: &[Target],
+) -> HopCandidates {
     match (pick, trunk) {
         (Pick::DomainFor(interface, target), _) => {
             let target = targets.first().map(|found| Target { domain: found.domain, ..target });
             let dest = target.map(|target| Destination::Target { interface, target });
-            dest.map(WayToTarget::To).into_iter().collect()
+            dest.map(HopCandidate::To).into_iter().collect()
         }
         (Pick::OfTrunk(flow, port), Some(trunk)) => {
             let own = targets.iter().filter(|target| may_reach(cx, trunk, &flow, port, target));
             let own = own.take(ADDRESSES_MAX).map(|it| Target { local: Some(flow.local), ..*it });
             let interface = flow.interface;
-            own.map(|target| WayToTarget::To(Destination::Target { interface, target })).collect()
+            own.map(|target| HopCandidate::To(Destination::Target { interface, target })).collect()
         }
         (Pick::Relay(interface, needs), _) => relayed(cx, interface, needs, targets),
-        (Pick::OfTrunk(..), None) | (Pick::All, _) => Ways::new(),
+        (Pick::OfTrunk(..), None) | (Pick::All, _) => HopCandidates::new(),
     }
 }
 

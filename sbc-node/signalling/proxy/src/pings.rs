@@ -45,7 +45,7 @@ struct PingedFlow {
     interval: Duration,
     /// The end of the last registration on this flow.
     until: Instant,
-    /// The print of the only registration on this flow; `None` if it has had several.
+    /// The fingerprint of the only registration on this flow; `None` if it has had several.
     registration: Option<u64>,
 }
 

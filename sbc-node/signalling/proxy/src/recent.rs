@@ -2,18 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-/// A call replaces an earlier one with the same place, whose retransmission then counts as a new call.
+/// A call replaces an earlier one with the same slot, whose retransmission then counts as a new call.
 const CALLS: usize = 1 << 14;
 /// The retransmissions of an INVITE and their time, with the default T1 (RFC 3261 §17.1.1.2).
 const REPEATS: u8 = 6;
 const REPEATS_FOR: Duration = Duration::from_secs(32);
-/// A print replaces an earlier one with the same place. The failure of that INVITE may then wait for other branches.
+/// A fingerprint replaces an earlier one with the same slot. The failure of that INVITE may then wait for other
+/// branches.
 const SETTLED: usize = 1 << 12;
 const BROADCASTS_PER_SECOND: u32 = 100;
 
 #[derive(Clone, Copy)]
 struct AdmittedCall {
-    print: u64,
+    fingerprint: u64,
     at: Instant,
     repeats_left: u8,
 }
@@ -21,7 +22,7 @@ struct AdmittedCall {
 pub(super) struct Recent {
     /// Empty until the first stateless call.
     calls: Vec<AdmittedCall>,
-    /// The short prints of INVITEs whose CANCEL or final response has passed. Empty until the first one.
+    /// The short fingerprints of INVITEs whose CANCEL or final response has passed. Empty until the first one.
     settled: Vec<u32>,
     second_began: Instant,
     broadcasts: u32,
@@ -36,31 +37,32 @@ impl Recent {
         !self.calls.is_empty()
     }
 
-    pub(super) fn note_call(&mut self, now: Instant, print: u64) {
-        self.calls.resize(CALLS, AdmittedCall { print: 0, at: now, repeats_left: 0 });
-        if let Some(call) = self.calls.get_mut(place_of(print, CALLS)) {
-            *call = AdmittedCall { print, at: now, repeats_left: REPEATS };
+    pub(super) fn note_call(&mut self, now: Instant, fingerprint: u64) {
+        self.calls.resize(CALLS, AdmittedCall { fingerprint: 0, at: now, repeats_left: 0 });
+        if let Some(call) = self.calls.get_mut(slot_of(fingerprint, CALLS)) {
+            *call = AdmittedCall { fingerprint, at: now, repeats_left: REPEATS };
         }
     }
 
     /// Whether an INVITE repeats one that the limits have admitted. Each copy is counted.
-    pub(super) fn admit_repeat(&mut self, now: Instant, print: u64) -> bool {
-        let Some(call) = self.calls.get_mut(place_of(print, CALLS)) else { return false };
-        let is_repeat =
-            call.print == print && call.repeats_left > 0 && now <= call.at + REPEATS_FOR;
+    pub(super) fn admit_repeat(&mut self, now: Instant, fingerprint: u64) -> bool {
+        let Some(call) = self.calls.get_mut(slot_of(fingerprint, CALLS)) else { return false };
+        let is_repeat = call.fingerprint == fingerprint
+            && call.repeats_left > 0
+            && now <= call.at + REPEATS_FOR;
         call.repeats_left -= u8::from(is_repeat);
         is_repeat
     }
 
-    pub(super) fn note_settled(&mut self, print: u32) {
+    pub(super) fn note_settled(&mut self, fingerprint: u32) {
         self.settled.resize(SETTLED, 0);
-        if let Some(place) = self.settled.get_mut(place_of(print.into(), SETTLED)) {
-            *place = print;
+        if let Some(slot) = self.settled.get_mut(slot_of(fingerprint.into(), SETTLED)) {
+            *slot = fingerprint;
         }
     }
 
-    pub(super) fn is_settled(&self, print: u32) -> bool {
-        self.settled.get(place_of(print.into(), SETTLED)) == Some(&print)
+    pub(super) fn is_settled(&self, fingerprint: u32) -> bool {
+        self.settled.get(slot_of(fingerprint.into(), SETTLED)) == Some(&fingerprint)
     }
 
     /// Whether a further CANCEL or ACK of a stranger may go to all targets of its route.
@@ -74,6 +76,6 @@ impl Recent {
     }
 }
 
-pub(super) fn place_of(print: u64, places: usize) -> usize {
-    usize::try_from(print % places as u64).unwrap_or(0)
+pub(super) fn slot_of(fingerprint: u64, slots: usize) -> usize {
+    usize::try_from(fingerprint % slots as u64).unwrap_or(0)
 }

@@ -33,7 +33,7 @@ struct AnsweredCall {
     expires: Instant,
 }
 
-/// Answered calls, by the print of their dialog.
+/// Answered calls, by the fingerprint of their dialog.
 #[derive(Default)]
 struct CallTable {
     calls: HashMap<u64, AnsweredCall>,
@@ -301,7 +301,7 @@ fn conclude(cx: &Cx<'_>, cdr: &mut Cdr, status: u16) {
 /// The same number for the messages of both parties.
 fn dialog_of(cx: &Cx<'_>, message: &Message) -> u64 {
     let signer = &cx.directory.signer;
-    signer.dialog_print(message, signer.ladder(message))
+    signer.dialog_fingerprint(message, signer.ladder(message))
 }
 
 fn write(cx: &mut Cx<'_>, cdrs: impl IntoIterator<Item = Cdr>) {

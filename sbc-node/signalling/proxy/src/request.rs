@@ -27,7 +27,7 @@ pub(super) struct Request {
     pub(super) routes: RouteSet,
     pub(super) options: ProxyOptions,
     /// Set if a route has chosen the targets.
-    pub(super) loop_print: Option<u32>,
+    pub(super) loop_fingerprint: Option<u32>,
     /// The number of branches that it may have at a time, if it goes to all targets at once.
     pub(super) breadth: Option<u32>,
     /// A cell has chosen the address of its party.
@@ -59,8 +59,8 @@ impl Targets {
         }
     }
 
-    pub(super) fn hop(&self, place: Option<usize>) -> Option<&Hop> {
-        self.plan()?.targets.get(place?)
+    pub(super) fn hop(&self, position: Option<usize>) -> Option<&Hop> {
+        self.plan()?.targets.get(position?)
     }
 }
 
@@ -102,7 +102,7 @@ impl Request {
     /// Whether a route may send it on only over TLS (RFC 5630 §5.3). A token's flows are given, and a
     /// front is one element with its cells.
     pub(super) fn needs_tls(&self, cx: &Cx<'_>) -> bool {
-        self.loop_print.is_some() && self.message.wants_tls() && !cx.directory.is_front()
+        self.loop_fingerprint.is_some() && self.message.wants_tls() && !cx.directory.is_front()
     }
 }
 
@@ -116,7 +116,7 @@ pub fn is_new(request: &Message) -> bool {
     }
 }
 
-/// Whether a request takes the way of an earlier INVITE, and has no server transaction of its own.
+/// Whether a request takes the path of an earlier INVITE, and has no server transaction of its own.
 pub(super) fn follows_invite(request: &Message) -> bool {
     matches!(request.method(), Some(Method::Ack | Method::Cancel))
 }
@@ -145,7 +145,7 @@ pub(super) fn examine(
         source: source.clone(),
         routes,
         options: ProxyOptions::default(),
-        loop_print: None,
+        loop_fingerprint: None,
         breadth: None,
         is_addressed: false,
         peer_name: onward.and_then(|it| cx.routing.table().fronted_name(&it.peer)),
@@ -156,8 +156,8 @@ pub(super) fn examine(
     };
     // A retransmission of a statelessly forwarded INVITE must not count as a new call in the limits.
     if cx.recent.has_calls() && request.is_call() {
-        let print = cx.directory.signer.repeat_print(message, flow.remote.ip());
-        request.is_repeat = cx.recent.admit_repeat(cx.now, print);
+        let fingerprint = cx.directory.signer.repeat_fingerprint(message, flow.remote.ip());
+        request.is_repeat = cx.recent.admit_repeat(cx.now, fingerprint);
     }
     // The token from our Record-Route or Path names the receiver, so the routes are not asked. It also admits a
     // sender that belongs to no trunk.
@@ -321,7 +321,8 @@ fn refuse_while_draining(cx: &Cx<'_>, flow: &Flow) -> Result<(), Box<Refusal>> {
 fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan, Box<Refusal>> {
     let message = &request.message;
     let next_route = request.routes.next_route(message);
-    let loop_print = detect_loop(cx, message, source, next_route.map_or("", |uri| uri.as_str()))?;
+    let loop_fingerprint =
+        detect_loop(cx, message, source, next_route.map_or("", |uri| uri.as_str()))?;
     let follows_invite = follows_invite(message);
     if is_new(message)
         && !source.is_enabled()
@@ -390,7 +391,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     request.is_emergency = plan.emergency && request.is(Method::Invite);
     request.options = plan.proxy;
     request.called_tenant = plan.tenant.take();
-    request.loop_print = Some(loop_print);
+    request.loop_fingerprint = Some(loop_fingerprint);
     Ok(plan)
 }
 
@@ -415,17 +416,17 @@ fn detect_loop(
     next_route: &str,
 ) -> Result<u32, Box<Refusal>> {
     let signer = cx.directory.signer;
-    let print = signer.loop_print(request, source.name(), next_route);
+    let fingerprint = signer.loop_fingerprint(request, source.name(), next_route);
     let vias = request.all::<Via<'_>>(HeaderName::Via).flatten();
     let mut own = vias.filter_map(|via| signer.open_via(&via, via.branch(), request));
-    if request.has_further_via() && own.any(|token| token.loop_print == Some(print)) {
+    if request.has_further_via() && own.any(|token| token.loop_fingerprint == Some(fingerprint)) {
         cx.outbox.stats.loops += 1;
         return Err(Refusal::new(
             482,
             "it has come back unchanged: a target sends it to the proxy",
         ));
     }
-    Ok(print)
+    Ok(fingerprint)
 }
 
 /// The request's Max-Breadth (RFC 5393 §5), at most [`BREADTH_MAX`].

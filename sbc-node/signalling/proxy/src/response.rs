@@ -88,7 +88,7 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     learn(cx, &flow, token.credentials, None, response);
 }
 
-/// The way of responses to a sender over UDP.
+/// The path of responses to a sender over UDP.
 pub(super) fn reply_flow(flow: &Flow, token: &ViaToken) -> Flow {
     Flow { remote: SocketAddr::new(flow.remote.ip(), token.reply_port), ..*flow }
 }

@@ -6,7 +6,7 @@
 //!
 //! | token | fields | also signed |
 //! |---|---|---|
-//! | Via | flow; responder; port for responses, if it is another; loop print, if a route chose the target; siblings, if it may have any | branch, Call-ID, whether it is a REGISTER |
+//! | Via | flow; responder; port for responses, if it is another; loop fingerprint, if a route chose the target; siblings, if it may have any | branch, Call-ID, whether it is a REGISTER |
 //! | Record-Route | caller, callee; the caller's own port, if any | Call-ID, the caller's tag |
 //! | Path | phone; the registrar's trunk; the phone's own port, if any | |
 //!
@@ -26,7 +26,7 @@ use crate::sip::{HeaderName, Message, Method, NameAddr, Out, Via, WriteValue, ha
 /// The parameter of our Via that holds its token.
 pub(super) const VIA_PARAM: &str = "pxy";
 /// The parameter that has the sender's Request-URI in base64url, if the token has siblings and To has another
-/// URI. The loop print vouches for it.
+/// URI. The loop fingerprint vouches for it.
 const URI_PARAM: &str = "pxu";
 /// A user part of this length in a Route for the proxy is taken for a token.
 pub(super) const ROUTE_TOKEN_MIN: usize = 24;
@@ -44,7 +44,7 @@ const PROXY_AUTHORIZATION: u8 = 8;
 /// In the byte of the siblings, above their number.
 const SUCCESSOR: u8 = 0x80;
 
-/// The first byte of a flow has the place of its transport in this list, and the two flags below.
+/// The first byte of a flow has the position of its transport in this list, and the two flags below.
 const TRANSPORTS: [Transport; 6] = [
     Transport::Udp,
     Transport::Tcp,
@@ -96,7 +96,7 @@ pub(super) struct FlowMark {
     pub(super) conn: Option<ConnId>,
 }
 
-/// The ways to a party.
+/// The next hops for a party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
     /// Only its flow (RFC 5626 §5.3).
@@ -189,8 +189,8 @@ pub(super) struct Siblings {
     pub(super) at_once: u8,
     /// The proxy may cancel this branch and go on to another.
     pub(super) has_successor: bool,
-    /// See [`short_print`]. No target can make up further transactions for one token.
-    pub(super) print: u32,
+    /// See [`short_fingerprint`]. No target can make up further transactions for one token.
+    pub(super) fingerprint: u32,
 }
 
 /// All that a response needs without a transaction.
@@ -201,8 +201,8 @@ pub(super) struct ViaToken {
     pub(super) responder: Responder,
     /// The port for a response over UDP (RFC 3261 §18.2.2).
     pub(super) reply_port: u16,
-    pub(super) loop_print: Option<u32>,
-    /// Only with a loop print.
+    pub(super) loop_fingerprint: Option<u32>,
+    /// Only with a loop fingerprint.
     pub(super) siblings: Option<Siblings>,
     pub(super) credentials: Credentials,
     pub(super) is_stateless: bool,
@@ -311,7 +311,7 @@ impl Signer {
     }
 
     /// A secret number that a request shares with its retransmissions alone.
-    pub(super) fn repeat_print(&self, request: &Message, source: IpAddr) -> u64 {
+    pub(super) fn repeat_fingerprint(&self, request: &Message, source: IpAddr) -> u64 {
         let [via, from, asserted, cseq] =
             [HeaderName::Via, HeaderName::From, HeaderName::PAssertedIdentity, HeaderName::CSeq]
                 .map(|name| request.header(name).unwrap_or(""));
@@ -321,7 +321,7 @@ impl Signer {
 
     /// A secret number that a request shares with its retransmissions, its CANCEL and the ACK of its
     /// failure (RFC 3261 §16.11).
-    pub(super) fn request_print(&self, request: &Message) -> u64 {
+    pub(super) fn request_fingerprint(&self, request: &Message) -> u64 {
         let method = match request.method() {
             None | Some(Method::Ack | Method::Cancel) => &Method::Invite,
             Some(method) => method,
@@ -337,7 +337,7 @@ impl Signer {
     }
 
     /// A secret number that an INVITE shares with its CANCEL by the same flow, whichever host their Vias name.
-    pub(super) fn cancel_print(&self, request: &Message, flow: &Flow) -> u64 {
+    pub(super) fn cancel_fingerprint(&self, request: &Message, flow: &Flow) -> u64 {
         let mut fields = Fields::new();
         put_address(&mut fields, flow.remote);
         fields.push(code_of(flow.transport));
@@ -346,8 +346,13 @@ impl Signer {
     }
 
     /// The unique part of the branch by which a request goes to one address of a trunk.
-    pub(super) fn branch(&self, request_print: u64, trunk: TrunkMark, target: &Target) -> u64 {
-        let mut fields = Fields::from_slice(&request_print.to_be_bytes());
+    pub(super) fn branch(
+        &self,
+        request_fingerprint: u64,
+        trunk: TrunkMark,
+        target: &Target,
+    ) -> u64 {
+        let mut fields = Fields::from_slice(&request_fingerprint.to_be_bytes());
         fields.extend_from_slice(&trunk.0);
         fields.push(code_of(target.transport));
         put_address(&mut fields, target.addr);
@@ -356,7 +361,12 @@ impl Signer {
 
     /// A hash of all that decides the targets of a request. It is the same again after a loop, and differs
     /// after a spiral (RFC 5393 §4.2).
-    pub(super) fn loop_print(&self, request: &Message, source: &str, next_route: &str) -> u32 {
+    pub(super) fn loop_fingerprint(
+        &self,
+        request: &Message,
+        source: &str,
+        next_route: &str,
+    ) -> u32 {
         let from = request.from().map_or("", |from| from.uri_str);
         let to = request.to().map_or("", |to| to.uri_str);
         let texts = [request.request_uri_str(), source, from, to, next_route];
@@ -364,7 +374,7 @@ impl Signer {
     }
 
     /// A secret number for the party whose token has this flow, in a request of either party.
-    pub(super) fn party_print(&self, request: &Message, flow: &FlowMark) -> u64 {
+    pub(super) fn party_fingerprint(&self, request: &Message, flow: &FlowMark) -> u64 {
         let mut fields = Fields::new();
         put_flow(&mut fields, flow);
         self.hash(Purpose::Party, &[call_id(request)], &fields)
@@ -372,10 +382,10 @@ impl Signer {
 
     /// A secret number for one dialog of a party, equal in both directions. It includes both tags, because
     /// every phone that has rung knows the party's token, but not both tags.
-    pub(super) fn dialog_print(&self, request: &Message, party_print: u64) -> u64 {
+    pub(super) fn dialog_fingerprint(&self, request: &Message, party_fingerprint: u64) -> u64 {
         let from = request.from_tag();
         let to = request.to_tag().unwrap_or("");
-        self.hash(Purpose::Party, &[from.min(to), from.max(to)], &party_print.to_be_bytes())
+        self.hash(Purpose::Party, &[from.min(to), from.max(to)], &party_fingerprint.to_be_bytes())
     }
 
     /// The number in the To tag of the proxy's own responses. The ACK of one has the same.
@@ -399,11 +409,11 @@ impl Signer {
         if has_port {
             fields.extend_from_slice(&token.reply_port.to_be_bytes());
         }
-        if let Some(print) = token.loop_print {
-            fields.extend_from_slice(&print.to_be_bytes());
-            if let Some(Siblings { at_once, has_successor, print }) = token.siblings {
+        if let Some(fingerprint) = token.loop_fingerprint {
+            fields.extend_from_slice(&fingerprint.to_be_bytes());
+            if let Some(Siblings { at_once, has_successor, fingerprint }) = token.siblings {
                 fields.push(at_once | flag(has_successor, SUCCESSOR));
-                fields.extend_from_slice(&print.to_be_bytes());
+                fields.extend_from_slice(&fingerprint.to_be_bytes());
             }
         }
         self.seal(Purpose::Via, &via_texts(branch, request), fields)
@@ -433,17 +443,17 @@ impl Signer {
             0 => flow.remote.port(),
             _ => u16::from_be_bytes(reader.take()?),
         };
-        let loop_print = reader.take().map(u32::from_be_bytes);
-        let siblings = reader.take::<5>().map(|[byte, print @ ..]| Siblings {
+        let loop_fingerprint = reader.take().map(u32::from_be_bytes);
+        let siblings = reader.take::<5>().map(|[byte, fingerprint @ ..]| Siblings {
             at_once: byte & !SUCCESSOR,
             has_successor: byte & SUCCESSOR != 0,
-            print: u32::from_be_bytes(print),
+            fingerprint: u32::from_be_bytes(fingerprint),
         });
         Some(ViaToken {
             flow,
             responder,
             reply_port,
-            loop_print,
+            loop_fingerprint,
             siblings,
             credentials: Credentials(flags & (AUTHORIZATION | PROXY_AUTHORIZATION)),
             is_stateless: flags & STATELESS != 0,
@@ -548,9 +558,9 @@ impl Signer {
     }
 }
 
-/// The half of a [request print](Signer::request_print) that a token shows.
-pub(super) fn short_print(request_print: u64) -> u32 {
-    u32::from_be_bytes(head(&request_print.to_be_bytes()))
+/// The half of a [request fingerprint](Signer::request_fingerprint) that a token shows.
+pub(super) fn short_fingerprint(request_fingerprint: u64) -> u32 {
+    u32::from_be_bytes(head(&request_fingerprint.to_be_bytes()))
 }
 
 /// The end of our Via from which [`uri_in`] reads the Request-URI; `None` if To has the same.

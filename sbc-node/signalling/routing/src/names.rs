@@ -135,7 +135,7 @@ pub struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    /// Sorts all names, so a caller with several questions keeps the result.
+    /// Sorts all names, so a caller with several queries keeps the result.
     pub fn of(users: &'a Users, has_tenants: bool) -> Names<'a> {
         let mut claims = Vec::new();
         let mut add = |holder: &'a str, role, name: &'a str, domain: &'a str| {

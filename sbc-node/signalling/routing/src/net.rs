@@ -58,7 +58,7 @@ impl Transport {
         Transport::FrontSctp,
     ];
 
-    /// The place in [`Transport::ALL`] or [`Transport::FRONTED`].
+    /// The position in [`Transport::ALL`] or [`Transport::FRONTED`].
     pub fn index(self) -> usize {
         self as usize % Transport::ALL.len()
     }

@@ -108,9 +108,10 @@ pub fn origid(call: u64, started_ms: u64) -> String {
     let digest = Sha256::new().chain_update(call.to_be_bytes());
     let digest = HEXLOWER.encode(&digest.chain_update(started_ms.to_be_bytes()).finalize());
     let mut digits = digest.chars();
-    // RFC 9562 §5.4: the version and the variant have fixed places.
+    // RFC 9562 §5.4: the version and the variant have fixed positions.
     let form = "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".chars();
-    form.map(|place| if place == 'x' { digits.next().unwrap_or('0') } else { place }).collect()
+    form.map(|position| if position == 'x' { digits.next().unwrap_or('0') } else { position })
+        .collect()
 }
 
 /// The results of the requests to one signing service. All shards share them.

@@ -35,7 +35,7 @@ struct Entry<T> {
     next: u32,
     generation: u32,
     /// `level * 64 + slot`.
-    place: u16,
+    position: u16,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -167,26 +167,27 @@ impl<T: Copy> TimerWheel<T> {
     fn pop_armed(&mut self, now: Instant) -> Option<(Instant, T)> {
         let now_tick = ticks_down(self.elapsed(now));
         loop {
-            let Some((place, tick)) = self.next_slot().filter(|&(_, tick)| tick <= now_tick) else {
+            let Some((position, tick)) = self.next_slot().filter(|&(_, tick)| tick <= now_tick)
+            else {
                 self.cursor = self.cursor.max(now_tick);
                 return None;
             };
             self.cursor = tick;
-            if place < SLOTS {
-                let index = self.lists[place].head;
+            if position < SLOTS {
+                let index = self.lists[position].head;
                 self.unlink(index);
                 let at = self.epoch + Duration::from_millis(tick);
                 return self.release(index).map(|value| (at, value));
             }
-            self.cascade(place);
+            self.cascade(position);
         }
     }
 
     /// Moves every timer of a slot above level 0 to its level relative to the new cursor.
-    fn cascade(&mut self, place: usize) {
-        let mut index = self.lists[place].head;
-        self.lists[place] = EMPTY;
-        self.occupied[place / SLOTS] &= !(1 << (place % SLOTS));
+    fn cascade(&mut self, position: usize) {
+        let mut index = self.lists[position].head;
+        self.lists[position] = EMPTY;
+        self.occupied[position / SLOTS] &= !(1 << (position % SLOTS));
         while index != NIL {
             let next = self.entries[index as usize].next;
             self.link(index);
@@ -237,7 +238,7 @@ impl<T: Copy> TimerWheel<T> {
             prev: NIL,
             next: NIL,
             generation: 0,
-            place: 0,
+            position: 0,
         });
         index
     }
@@ -257,8 +258,8 @@ impl<T: Copy> TimerWheel<T> {
         let differing = (tick ^ self.cursor) & HORIZON;
         let level = (63 - (differing | 1).leading_zeros()) / BITS;
         let slot = ((tick >> (BITS * level)) & 63) as usize;
-        let place = level as usize * SLOTS + slot;
-        let list = &mut self.lists[place];
+        let position = level as usize * SLOTS + slot;
+        let list = &mut self.lists[position];
         let tail = list.tail;
         list.tail = index;
         if tail == NIL {
@@ -269,25 +270,25 @@ impl<T: Copy> TimerWheel<T> {
         let entry = &mut self.entries[index as usize];
         entry.prev = tail;
         entry.next = NIL;
-        entry.place = u16::try_from(place).expect("LEVELS * SLOTS fits u16");
+        entry.position = u16::try_from(position).expect("LEVELS * SLOTS fits u16");
         self.occupied[level as usize] |= 1 << slot;
     }
 
     fn unlink(&mut self, index: u32) {
-        let Entry { prev, next, place, .. } = self.entries[index as usize];
-        let place = usize::from(place);
+        let Entry { prev, next, position, .. } = self.entries[index as usize];
+        let position = usize::from(position);
         if prev == NIL {
-            self.lists[place].head = next;
+            self.lists[position].head = next;
         } else {
             self.entries[prev as usize].next = next;
         }
         if next == NIL {
-            self.lists[place].tail = prev;
+            self.lists[position].tail = prev;
         } else {
             self.entries[next as usize].prev = prev;
         }
-        if self.lists[place].head == NIL {
-            self.occupied[place / SLOTS] &= !(1 << (place % SLOTS));
+        if self.lists[position].head == NIL {
+            self.occupied[position / SLOTS] &= !(1 << (position % SLOTS));
         }
     }
 }

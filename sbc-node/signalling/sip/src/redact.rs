@@ -155,7 +155,7 @@ fn is_name(text: &[u8], name: &str) -> bool {
     ends_with(text, name) && before().is_none_or(|byte| !is_token_byte(*byte))
 }
 
-/// The place of the value at the start of `text`: inside its quotes, or up to one of `ends`.
+/// The position of the value at the start of `text`: inside its quotes, or up to one of `ends`.
 fn param_value(text: &[u8], ends: &[u8]) -> Range<usize> {
     // RFC 3261 §25.1: white space may follow the equals sign, also with a folded line.
     let mut start = 0;
@@ -180,7 +180,7 @@ fn param_value(text: &[u8], ends: &[u8]) -> Range<usize> {
     start..end
 }
 
-/// Whether a line ends at this place and is not continued (RFC 3261 §7.3.1).
+/// Whether a line ends at this position and is not continued (RFC 3261 §7.3.1).
 fn ends_line(text: &[u8], at: usize) -> bool {
     match text.get(at..).unwrap_or_default() {
         [b'\r', b'\n', b' ' | b'\t', ..] | [b'\r' | b'\n', b' ' | b'\t', ..] => false,

@@ -43,7 +43,7 @@ impl<O: Copy> TransactionLayer<O> {
         let timer = ServerTimer::Invite(Timer::G);
         for index in self.servers.indexes_where(Server::repeats_failure) {
             let Some((_, server)) = self.servers.get(index) else { continue };
-            server.timers.start(&mut self.wheel, now, (timer.place(), timer), after);
+            server.timers.start(&mut self.wheel, now, (timer.slot(), timer), after);
             server.timers.settle(&mut self.wheel, Due::Server(index));
         }
     }
@@ -125,11 +125,12 @@ impl<O: Copy> TransactionLayer<O> {
     /// After a lapse of the lease, the edge may bar the transaction's own flow. Returns false if there
     /// is no such response, and for the requests of an INVITE transaction.
     pub fn answer_copy(&mut self, flow: &Flow, request: &Message, key: RequestKey) -> bool {
-        let Key::Made(print) = key.0 else { return false };
+        let Key::Made(fingerprint) = key.0 else { return false };
         if matches!(request.method(), Some(Method::Invite | Method::Ack | Method::Cancel)) {
             return false;
         }
-        let server = self.by_fingerprint.get(&print).and_then(|index| self.servers.peek(*index));
+        let server =
+            self.by_fingerprint.get(&fingerprint).and_then(|index| self.servers.peek(*index));
         let Some(server) = server.filter(|server| server.keeps_final()) else { return false };
         let response = server.last_response();
         self.stats.request_retransmissions += 1;

@@ -36,9 +36,9 @@ pub(super) enum ClientTimer {
 }
 
 impl ClientTimer {
-    /// The place in [`Timers`]: 0 for timers that repeat, 1 for those that end a state. Timers that
-    /// share a place never run together.
-    fn place(self) -> usize {
+    /// The slot in [`Timers`]: 0 for timers that repeat, 1 for those that end a state. Timers that
+    /// share a slot never run together.
+    fn slot(self) -> usize {
         match self {
             ClientTimer::Invite(ict::Timer::A)
             | ClientTimer::NonInvite(nict::Timer::E)
@@ -268,7 +268,7 @@ impl<O: Copy> TransactionLayer<O> {
         if let Some((_, client)) = self.clients.get(index)
             && matches!(client.cancel, Cancel::Wanted(_))
         {
-            client.timers.stop(ClientTimer::Invite(ict::Timer::A).place());
+            client.timers.stop(ClientTimer::Invite(ict::Timer::A).slot());
             self.send_cancel(now, index);
             // A late provisional response stops timer B, and only a CANCEL after it starts the next timer.
             if let Some((_, client)) = self.clients.get(index) {
@@ -399,7 +399,7 @@ impl<O: Copy> TransactionLayer<O> {
                 let is_repeat = timer == ClientTimer::NonInvite(nict::Timer::E);
                 if is_repeat && client.method == Method::Bye && now > due_at + t2 {
                     let end = ClientTimer::NonInvite(nict::Timer::F);
-                    client.timers.start(&mut self.wheel, now, (end.place(), end), f);
+                    client.timers.start(&mut self.wheel, now, (end.slot(), end), f);
                 }
                 self.step_client(now, index, Cause::Timer(timer));
             }
@@ -476,7 +476,7 @@ impl<O: Copy> TransactionLayer<O> {
     pub fn handle_conn_closed(&mut self, now: Instant, flow: &Flow) {
         let range = (flow.remote, 0)..=(flow.remote, u32::MAX);
         let on_it: Vec<u32> = self.by_stream.range(range).map(|&(_, index)| index).collect();
-        let final_way = matches!(flow.transport, Transport::Ws | Transport::Wss);
+        let is_last_transport = matches!(flow.transport, Transport::Ws | Transport::Wss);
         for index in on_it {
             let Some((generation, client)) = self.clients.get(index) else { continue };
             if !went_by(&client.dest, flow) {
@@ -484,7 +484,7 @@ impl<O: Copy> TransactionLayer<O> {
             }
             if client.is_unanswered() {
                 self.client_send_failed(now, index, generation, SendError::Closed);
-            } else if final_way || client.connection == Connection::Probed {
+            } else if is_last_transport || client.connection == Connection::Probed {
                 self.step_client(now, index, Cause::Disconnected);
             } else {
                 client.connection = Connection::Ended;
@@ -604,7 +604,7 @@ impl<O: Copy> TransactionLayer<O> {
             Cause::SendFailed(error) => (None, Some(error)),
             Cause::Disconnected => (None, Some(SendError::Closed)),
             Cause::Timer(timer) => {
-                let resent = timer.place() == 0 && !idle;
+                let resent = timer.slot() == 0 && !idle;
                 self.stats.sent_retransmissions += u64::from(resent);
                 (None, None)
             }
@@ -692,9 +692,9 @@ impl<O: Copy> TransactionLayer<O> {
                 }
             }
             Do::Start(timer, after) => {
-                client.timers.start(&mut self.wheel, now, (timer.place(), timer), after);
+                client.timers.start(&mut self.wheel, now, (timer.slot(), timer), after);
             }
-            Do::Stop(timer) => client.timers.stop(timer.place()),
+            Do::Stop(timer) => client.timers.stop(timer.slot()),
             // It may be needed for another connection: see `client_send_failed`.
             Do::ReleaseRequest if client.method == Method::Bye && is_reliable(&client.dest) => {}
             Do::ReleaseRequest => {

@@ -47,7 +47,7 @@ impl Matcher {
                 true => Cow::Owned(via.host.to_ascii_lowercase()),
                 false => Cow::Borrowed(via.host),
             };
-            return Ok(self.print(
+            return Ok(self.fingerprint(
                 1,
                 &[branch, &host, method.as_str()],
                 via.port.unwrap_or(0).into(),
@@ -59,7 +59,7 @@ impl Matcher {
         let top = List::new(line).next().unwrap_or("");
         let cseq = request.cseq()?.number;
         let uri = request.request_uri_str();
-        Ok(self.print(
+        Ok(self.fingerprint(
             2,
             &[uri, request.from_tag(), request.call_id()?, top, method.as_str()],
             cseq,
@@ -79,12 +79,12 @@ impl Matcher {
         let call_id = request.call_id().ok()?;
         let cseq = request.cseq().ok()?;
         let parts = [request.request_uri_str(), request.from_tag(), call_id, cseq.method];
-        Some(self.print(3, &parts, cseq.number))
+        Some(self.fingerprint(3, &parts, cseq.number))
     }
 
     /// `rule` numbers the matching rule, and each part ends with a byte that UTF-8 does not have. So
     /// different arguments never give the same input of the hash.
-    fn print(&self, rule: u8, parts: &[&str], number: u32) -> Fingerprint {
+    fn fingerprint(&self, rule: u8, parts: &[&str], number: u32) -> Fingerprint {
         let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);
         hasher.write_u64(u64::from(rule) << 32 | u64::from(number));
         for part in parts {

@@ -60,7 +60,7 @@ impl<O: Copy> TransactionLayer<O> {
             && is_first
             && let Some((_, server)) = self.servers.get(id.index)
         {
-            server.timers.stop(ServerTimer::Invite(ist::Timer::G).place());
+            server.timers.stop(ServerTimer::Invite(ist::Timer::G).slot());
             server.timers.settle(&mut self.wheel, Due::Server(id.index));
         }
     }

@@ -45,9 +45,9 @@ pub(super) enum ServerTimer {
 }
 
 impl ServerTimer {
-    /// The place in [`Timers`]: 0 for timers that send something, 1 for those that end a state.
-    /// Timers that share a place never run together.
-    pub(super) fn place(self) -> usize {
+    /// The slot in [`Timers`]: 0 for timers that send something, 1 for those that end a state.
+    /// Timers that share a slot never run together.
+    pub(super) fn slot(self) -> usize {
         match self {
             ServerTimer::Invite(ist::Timer::Trying | ist::Timer::G)
             | ServerTimer::NonInvite(nist::Timer::Trying100) => 0,
@@ -257,9 +257,9 @@ impl<O: Copy> TransactionLayer<O> {
         }
         // After a failure a proxy may try the same target again.
         if status >= 300
-            && let Some(print) = server.original.take()
+            && let Some(fingerprint) = server.original.take()
         {
-            self.originals.remove(&print);
+            self.originals.remove(&fingerprint);
         }
         if self.open_cancel.as_ref().is_some_and(|cancel| cancel.id == id) {
             self.answer_cancel(to_tag(data));
@@ -315,7 +315,7 @@ impl<O: Copy> TransactionLayer<O> {
         if let Some(index) = self.unanswered_invite(id)
             && let Some((_, server)) = self.servers.get(index)
         {
-            server.timers.stop(ServerTimer::Invite(ist::Timer::Trying).place());
+            server.timers.stop(ServerTimer::Invite(ist::Timer::Trying).slot());
             server.timers.settle(&mut self.wheel, Due::Server(index));
         }
     }
@@ -391,13 +391,13 @@ impl<O: Copy> TransactionLayer<O> {
         match key.0 {
             Key::None => None,
             Key::Unmade => self.matcher.server(message).ok(),
-            Key::Made(print) => Some(print),
+            Key::Made(fingerprint) => Some(fingerprint),
         }
     }
 
     /// [`TransactionLayer::is_retransmission`] by key.
     pub fn knows(&self, key: RequestKey) -> bool {
-        matches!(key.0, Key::Made(print) if self.by_fingerprint.contains_key(&print))
+        matches!(key.0, Key::Made(fingerprint) if self.by_fingerprint.contains_key(&fingerprint))
     }
 
     pub(super) fn receive_request(
@@ -461,7 +461,7 @@ impl<O: Copy> TransactionLayer<O> {
     ) -> Option<(ServerId, bool)> {
         let route = self.reply_route(flow, &message.via().ok()?);
         let original = if self.is_proxy() { None } else { self.matcher.merged(message) };
-        let merged = original.is_some_and(|print| self.originals.contains(&print));
+        let merged = original.is_some_and(|fingerprint| self.originals.contains(&fingerprint));
         let original = if merged { None } else { original };
         let timers = &self.config.timers;
         let server = |machine| Server {
@@ -503,7 +503,7 @@ impl<O: Copy> TransactionLayer<O> {
         let lost = flow.transport.is_reliable() && flow.conn.is_none();
         let dest = if lost { route.fallback.unwrap_or(route.dest) } else { route.dest };
         let original = self.matcher.merged(&request);
-        let original = original.filter(|print| !self.originals.contains(print));
+        let original = original.filter(|fingerprint| !self.originals.contains(fingerprint));
         let (fresh, actions) = InviteServer::start(&self.config.timers);
         let answered = !provisional.is_empty();
         let (state, actions) = match (answered, lost) {
@@ -553,8 +553,8 @@ impl<O: Copy> TransactionLayer<O> {
         self.registers += usize::from(server.is_register);
         let (index, generation) = self.servers.insert(server);
         self.by_fingerprint.insert(key, index);
-        if let Some(print) = original {
-            self.originals.insert(print);
+        if let Some(fingerprint) = original {
+            self.originals.insert(fingerprint);
         }
         self.perform_server(now, index, actions, &mut Context::default());
         ServerId { index, generation }
@@ -737,9 +737,9 @@ impl<O: Copy> TransactionLayer<O> {
                 }
             }
             Do::Start(timer, after) => {
-                server.timers.start(&mut self.wheel, now, (timer.place(), timer), after);
+                server.timers.start(&mut self.wheel, now, (timer.slot(), timer), after);
             }
-            Do::Stop(timer) => server.timers.stop(timer.place()),
+            Do::Stop(timer) => server.timers.stop(timer.slot()),
             Do::ReleaseResponse => server.response = Bytes::new(),
         }
     }
@@ -748,8 +748,8 @@ impl<O: Copy> TransactionLayer<O> {
         let Some(mut server) = self.servers.remove(index) else { return };
         self.by_fingerprint.remove(&server.key);
         self.registers -= usize::from(server.is_register);
-        if let Some(print) = server.original {
-            self.originals.remove(&print);
+        if let Some(fingerprint) = server.original {
+            self.originals.remove(&fingerprint);
         }
         server.timers.clear(&mut self.wheel);
     }

@@ -54,16 +54,16 @@ pub fn answer(data: &[u8], source: SocketAddr) -> Option<Reply> {
 /// receives it. `random` is the unguessable part.
 pub fn transaction(ShardHint(hint): ShardHint, random: u64) -> TransactionId {
     let mut id = [0; 12];
-    let (place, rest) = id.split_at_mut(4);
-    place.copy_from_slice(&hint.to_be_bytes());
+    let (slot, rest) = id.split_at_mut(4);
+    slot.copy_from_slice(&hint.to_be_bytes());
     rest.copy_from_slice(&random.to_be_bytes());
     id
 }
 
 /// The shard that a response belongs to, as written by [`transaction`].
 pub fn hint(data: &[u8]) -> ShardHint {
-    let place = data.get(8..).and_then(|id| id.first_chunk());
-    ShardHint(place.map_or(0, |place| u32::from_be_bytes(*place)))
+    let slot = data.get(8..).and_then(|id| id.first_chunk());
+    ShardHint(slot.map_or(0, |slot| u32::from_be_bytes(*slot)))
 }
 
 /// A binding request, with FINGERPRINT.

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use super::layer::Due;
 use crate::timer::{TimerKey, TimerWheel};
 
-/// Marks a place without a timer.
+/// Marks a slot without a timer.
 const NEVER: u64 = u64::MAX;
 
-/// At most two timers that run together, each in its own place: 0 repeats or sends something, 1
+/// At most two timers that run together, each in its own slot: 0 repeats or sends something, 1
 /// ends a state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timers<T> {
@@ -32,18 +32,18 @@ impl<T: Copy> Timers<T> {
         &mut self,
         wheel: &mut TimerWheel<Due>,
         now: Instant,
-        (place, timer): (usize, T),
+        (slot, timer): (usize, T),
         after: Duration,
     ) {
-        if let (Some(at), Some(what)) = (self.at.get_mut(place), self.what.get_mut(place)) {
+        if let (Some(at), Some(what)) = (self.at.get_mut(slot), self.what.get_mut(slot)) {
             *at = wheel.tick_after(now, after);
             *what = Some(timer);
         }
     }
 
-    /// Stops the timer in a place.
-    pub(super) fn stop(&mut self, place: usize) {
-        if let Some(at) = self.at.get_mut(place) {
+    /// Stops the timer in a slot.
+    pub(super) fn stop(&mut self, slot: usize) {
+        if let Some(at) = self.at.get_mut(slot) {
             *at = NEVER;
         }
     }
@@ -52,9 +52,9 @@ impl<T: Copy> Timers<T> {
     pub(super) fn fire(&mut self) -> Option<T> {
         self.key = None;
         // If both are due, the one that ends the state goes first, so that nothing is sent in vain.
-        let place = usize::from(self.at[1] <= self.at[0]);
-        let due = std::mem::replace(self.at.get_mut(place)?, NEVER) != NEVER;
-        if due { *self.what.get(place)? } else { None }
+        let slot = usize::from(self.at[1] <= self.at[0]);
+        let due = std::mem::replace(self.at.get_mut(slot)?, NEVER) != NEVER;
+        if due { *self.what.get(slot)? } else { None }
     }
 
     /// Updates the wheel's entry; call it once after all starts and stops of a step.

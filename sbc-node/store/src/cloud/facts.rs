@@ -30,7 +30,7 @@ impl FactsReader {
             let is_draining = tables.node(id).is_some_and(|node| node.state == NodeState::Draining);
             let mut groups = placements(tables);
             if is_draining {
-                add_heirs(tables, id, &mut groups);
+                add_successors(tables, id, &mut groups);
             }
             Facts { has_lease, is_draining, is_hurried, members: self.members(tables), groups }
         })
@@ -64,22 +64,22 @@ fn placements(tables: &Tables) -> BTreeMap<u32, Placement> {
         };
         let asked = |planned: Option<PlannedMove>| planned.map(|planned| planned.asked);
         if groups.get(&row.group).is_none_or(|known| asked(known.planned) < asked(planned)) {
-            groups.insert(row.group, Placement { holder, planned, heirs: Vec::new() });
+            groups.insert(row.group, Placement { holder, planned, successors: Vec::new() });
         }
     }
     groups
 }
 
-/// The first heir is the node that would get the group if this one died: it has prepared the media of
+/// The first successor is the node that would get the group if this one died: it has prepared the media of
 /// the calls, and a death during the move changes nothing for the cloud.
-fn add_heirs(tables: &Tables, id: NodeId, groups: &mut BTreeMap<u32, Placement>) {
+fn add_successors(tables: &Tables, id: NodeId, groups: &mut BTreeMap<u32, Placement>) {
     let others = tables.nodes().filter(|(other, node)| *other != id && node.is_eligible());
     for (other, _) in others {
         let prepared = tables.groups_to_prepare(other);
         for (group, placement) in groups.iter_mut().filter(|(_, p)| p.holder == id.0) {
             if tables.addresses_lacked(other, *group).is_empty() {
-                let rank = if prepared.contains(group) { 0 } else { placement.heirs.len() };
-                placement.heirs.insert(rank, other.0);
+                let rank = if prepared.contains(group) { 0 } else { placement.successors.len() };
+                placement.successors.insert(rank, other.0);
             }
         }
     }

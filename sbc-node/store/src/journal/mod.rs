@@ -104,8 +104,8 @@ impl Journal {
             for (name, value) in self.items.list(shelf.as_bytes()) {
                 let prefix = str::from_utf8(&name.0).ok().and_then(|name| name.strip_suffix(HEAD));
                 let Some(prefix) = prefix else { continue };
-                let place = prefix[shelf.len()..].trim_end_matches('/').split_once('-');
-                if let (Some((order, id)), Ok(head)) = (place, JournalHead::decode(&*value)) {
+                let position = prefix[shelf.len()..].trim_end_matches('/').split_once('-');
+                if let (Some((order, id)), Ok(head)) = (position, JournalHead::decode(&*value)) {
                     let recorded = Recorded { id: id.to_owned(), head, prefix: prefix.to_owned() };
                     all.push(((order.to_owned(), recorded.head.at_ms), recorded));
                 }

@@ -6,7 +6,7 @@ use sbc_contract::call_id::CallId;
 use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::net::Transport;
 use sbc_contract::passport::Signature;
-use sbc_contract::queues::{CallRef, InheritedPlace, QueueOutcome, QueueVisit};
+use sbc_contract::queues::{CallRef, InheritedPosition, QueueEntry, QueueOutcome};
 use sbc_contract::{Billing, CdrIdentity};
 use sbc_proto::record::v1 as wire;
 
@@ -66,20 +66,20 @@ fields! {
 }
 
 fields! {
-    QueueVisit <=> wire::QueueVisit { queue, agent, outcome }
-    write(visit) {
-        inherited_from: visit.inherited.map(|place| place.call.0),
-        inherited_since_ms: visit.inherited.map_or(0, |place| place.since_ms),
-        context: visit.context.iter().map(|(name, value)| {
+    QueueEntry <=> wire::QueueVisit { queue, agent, outcome }
+    write(entry) {
+        inherited_from: entry.inherited.map(|position| position.call.0),
+        inherited_since_ms: entry.inherited.map_or(0, |position| position.since_ms),
+        context: entry.context.iter().map(|(name, value)| {
             wire::ContextHeader { name: name.to_wire(), value: value.to_wire() }
         }).collect(),
-        turned_away: visit.turned_away.iter().map(|(queue, outcome)| {
+        turned_away: entry.turned_away.iter().map(|(queue, outcome)| {
             wire::QueueRefusal { queue: queue.to_wire(), outcome: outcome.to_wire() }
         }).collect(),
     }
     read(stored) {
         inherited: stored.inherited_from.map(|id| {
-            InheritedPlace { call: CallRef(id), since_ms: stored.inherited_since_ms }
+            InheritedPosition { call: CallRef(id), since_ms: stored.inherited_since_ms }
         }),
         context: stored.context.drain(..).map(|it| (it.name.into(), it.value.into())).collect(),
         turned_away: stored.turned_away.drain(..).map(|it| {
@@ -123,12 +123,12 @@ pub(super) fn example_identity() -> Box<CdrIdentity> {
 }
 
 #[cfg(test)]
-pub(super) fn example_queue() -> Box<QueueVisit> {
-    Box::new(QueueVisit {
+pub(super) fn example_queue() -> Box<QueueEntry> {
+    Box::new(QueueEntry {
         queue: "600@example.com".into(),
         agent: Some("10@example.com".into()),
         outcome: QueueOutcome::Offer,
-        inherited: Some(InheritedPlace { call: CallRef(7), since_ms: 1_000 }),
+        inherited: Some(InheritedPosition { call: CallRef(7), since_ms: 1_000 }),
         context: vec![("X-Case".into(), "17".into())],
         turned_away: vec![("610@example.com".into(), QueueOutcome::Full)],
     })

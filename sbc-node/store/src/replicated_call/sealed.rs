@@ -37,14 +37,14 @@ pub(super) fn open<T: Deref<Target = Vec<u8>>>(
     let secrets = open(&context(call), &call.sealed).and_then(|opened| {
         wire::Secrets::decode(opened.as_slice()).map_err(|_| SealError::Damaged)
     });
-    let places = parts(call);
-    let secrets = secrets.and_then(|secrets| match secrets.parts.len() == places.len() {
+    let slots = parts(call);
+    let secrets = secrets.and_then(|secrets| match secrets.parts.len() == slots.len() {
         true => Ok(secrets.parts),
         false => Err(SealError::Damaged),
     });
     match secrets {
         Ok(parts) => {
-            places.into_iter().zip(parts).for_each(|(place, part)| *place = part);
+            slots.into_iter().zip(parts).for_each(|(slot, part)| *slot = part);
             Ok(())
         }
         Err(error) => {

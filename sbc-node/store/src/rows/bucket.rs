@@ -132,8 +132,8 @@ impl Snapshot {
     }
 
     pub fn replace(&mut self, index: usize, bucket: Bucket) {
-        if let Some(place) = self.0.get_mut(index) {
-            *place = bucket;
+        if let Some(slot) = self.0.get_mut(index) {
+            *slot = bucket;
         }
     }
 

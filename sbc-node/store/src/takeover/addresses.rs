@@ -1,12 +1,12 @@
 //! Keeps on the devices the floating addresses that this node holds, and no others.
 //!
-//! One order is under way at a time, and the next is chosen by the facts of that moment: the lease
+//! One command is under way at a time, and the next is chosen by the facts of that moment: the lease
 //! may have run out meanwhile, or the cluster may have asked for an address. Releases go first.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use super::contract::{AddressProblem, DeviceOrder, DeviceReport, Host, Output, Settings};
+use super::contract::{AddressProblem, DeviceCommand, DeviceReport, Host, Output, Settings};
 use super::step::Step;
 use sbc_cluster::Timing;
 use sbc_edge::floating::{Lifetime, PERMIT_MARGIN, Placed};
@@ -26,7 +26,7 @@ const ANNOUNCE_AGAIN: [Duration; 3] =
 /// the former holder in its cache for hours.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(20);
 
-/// The place at which an address should be.
+/// The location at which an address should be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     On,
@@ -37,7 +37,7 @@ pub(super) enum Goal {
     Off,
 }
 
-/// The place at which an address is.
+/// The location at which an address is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Placement {
     /// An earlier process may have left it on its device.
@@ -110,7 +110,7 @@ pub(super) struct Addresses {
     /// The time at which the confirmation for the last round was requested.
     confirmed_at: Option<Instant>,
     announce_at: Vec<Instant>,
-    pending: Option<DeviceOrder>,
+    pending: Option<DeviceCommand>,
 }
 
 /// The lifetime of floating addresses. If none fits the delay, the addresses have a fence, and any
@@ -155,22 +155,22 @@ impl Addresses {
         has_gained
     }
 
-    /// Gives the next order, if one is due.
+    /// Gives the next command, if one is due.
     pub(super) fn step(&mut self, step: &mut Step<'_, impl Host>) {
         if self.pending.is_some() {
             return;
         }
-        self.pending = self.next_order(step);
-        if let Some(order) = &self.pending {
-            step.push(Output::Device(order.clone()));
+        self.pending = self.next_command(step);
+        if let Some(command) = &self.pending {
+            step.push(Output::Device(command.clone()));
         }
     }
 
-    fn next_order(&mut self, step: &mut Step<'_, impl Host>) -> Option<DeviceOrder> {
+    fn next_command(&mut self, step: &mut Step<'_, impl Host>) -> Option<DeviceCommand> {
         let now = step.now;
         let has_lease = step.facts.has_lease();
         if let Some(address) = self.all.iter().find(|a| a.is_in_the_way(now, has_lease)) {
-            return Some(DeviceOrder::Release(address.placed.clone()));
+            return Some(DeviceCommand::Release(address.placed.clone()));
         }
         if !self.is_active() {
             self.round = Round::Unneeded;
@@ -182,14 +182,14 @@ impl Addresses {
         if let (Some(confirmed_at), Some(time)) = (self.confirmed_at, self.permitted_for)
             && self.confirmed_at != before
         {
-            return Some(DeviceOrder::Permit(confirmed_at + time));
+            return Some(DeviceCommand::Permit(confirmed_at + time));
         }
         if let Round::Running { since } = self.round {
             if let Some(address) = self.all.iter().find(|a| a.is_missing()) {
-                return Some(DeviceOrder::Take(address.placed.clone()));
+                return Some(DeviceCommand::Take(address.placed.clone()));
             }
             self.round = Round::Due { since, refused_at: None };
-            return Some(DeviceOrder::Refresh);
+            return Some(DeviceCommand::Refresh);
         }
         let planned = self.announce_at.len();
         self.announce_at.retain(|at| *at > now);
@@ -197,10 +197,10 @@ impl Addresses {
         if self.announce_at.is_empty() {
             self.announce_at.push(now + ANNOUNCE_EVERY);
         }
-        is_due.then_some(DeviceOrder::Announce)
+        is_due.then_some(DeviceCommand::Announce)
     }
 
-    /// Has the addresses announced as soon as no other order is due.
+    /// Has the addresses announced as soon as no other command is due.
     pub(super) fn announce_now(&mut self, now: Instant) {
         self.announce_at.push(now);
     }
@@ -248,17 +248,17 @@ impl Addresses {
         now >= since + LATE && refused_at + age < now
     }
 
-    /// Takes the result of the last order.
+    /// Takes the result of the last command.
     pub(super) fn note(&mut self, step: &mut Step<'_, impl Host>, report: &DeviceReport) {
-        let Some(order) = self.pending.take() else { return };
+        let Some(command) = self.pending.take() else { return };
         let taken = step.status.addresses_taken;
         for address in &mut self.all {
             let has_failed = report.failing.contains(&address.placed.address);
-            match &order {
-                DeviceOrder::Take(placed) if *placed == address.placed => {
+            match &command {
+                DeviceCommand::Take(placed) if *placed == address.placed => {
                     note_put(step, address, has_failed, true);
                 }
-                DeviceOrder::Refresh if address.is_taken() => {
+                DeviceCommand::Refresh if address.is_taken() => {
                     note_put(
                         step,
                         address,
@@ -266,14 +266,14 @@ impl Addresses {
                         report.back.contains(&address.placed.address),
                     );
                 }
-                DeviceOrder::Release(placed) if *placed == address.placed => {
+                DeviceCommand::Release(placed) if *placed == address.placed => {
                     note_release(step, address, has_failed, self.expiry);
                 }
-                DeviceOrder::Permit(_)
-                | DeviceOrder::Take(_)
-                | DeviceOrder::Refresh
-                | DeviceOrder::Release(_)
-                | DeviceOrder::Announce => {}
+                DeviceCommand::Permit(_)
+                | DeviceCommand::Take(_)
+                | DeviceCommand::Refresh
+                | DeviceCommand::Release(_)
+                | DeviceCommand::Announce => {}
             }
         }
         if step.status.addresses_taken > taken {
@@ -294,7 +294,7 @@ impl Addresses {
         self.all.iter().any(FloatingAddress::is_missing)
     }
 
-    /// Whether no address is missing and no order is under way.
+    /// Whether no address is missing and no command is under way.
     pub(super) fn is_settled(&self) -> bool {
         let is_probing = self.all.iter().any(|address| address.goal == Goal::AfterProbe);
         self.pending.is_none() && !self.is_taking() && !is_probing
@@ -308,9 +308,9 @@ impl Addresses {
         is_round_due || self.all.iter().any(|a| a.placed.address == ip && a.is_taken())
     }
 
-    /// Whether an address is not on its device, and no order could put it there.
+    /// Whether an address is not on its device, and no command could put it there.
     pub(super) fn is_off(&self, now: Instant, ip: IpAddr) -> bool {
-        let is_coming = matches!(&self.pending, Some(DeviceOrder::Take(p)) if p.address == ip);
+        let is_coming = matches!(&self.pending, Some(DeviceCommand::Take(p)) if p.address == ip);
         match self.all.iter().find(|address| address.placed.address == ip) {
             Some(address) => address.placement == Placement::Off && !is_coming,
             None => now >= self.unknown_gone_at,

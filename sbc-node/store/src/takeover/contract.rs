@@ -144,7 +144,7 @@ pub enum Input {
 #[derive(Debug)]
 pub enum Output {
     /// The next one comes only after this one is answered.
-    Device(DeviceOrder),
+    Device(DeviceCommand),
     /// Ask on the network whether another machine has the address.
     Probe(Placed),
     /// No more answers for the address are needed.
@@ -175,9 +175,9 @@ pub enum Output {
 
 /// A change of the addresses on the devices.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DeviceOrder {
+pub enum DeviceCommand {
     /// The addresses that are taken or refreshed from now on may answer until then. Only a node with
-    /// a fence gets this order.
+    /// a fence gets this command.
     Permit(Instant),
     /// Add the address for one lifetime, and announce it.
     Take(Placed),
@@ -188,10 +188,10 @@ pub enum DeviceOrder {
     Announce,
 }
 
-/// The result of a [`DeviceOrder`]. The default reports success.
+/// The result of a [`DeviceCommand`]. The default reports success.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeviceReport {
-    /// The addresses for which the order has failed.
+    /// The addresses for which the command has failed.
     pub failing: Vec<IpAddr>,
     /// The addresses that a refresh had to add again.
     pub back: Vec<IpAddr>,

@@ -1,4 +1,4 @@
-//! Carries out the machine's orders on the network devices.
+//! Carries out the machine's commands on the network devices.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +14,7 @@ use sbc_edge::floating::{
 
 use super::addresses::lifetime;
 use super::carriers::Carriers;
-use super::contract::{DeviceOrder, DeviceReport, Link};
+use super::contract::{DeviceCommand, DeviceReport, Link};
 
 /// The unanswered requests after which the probe of a gateway is opened again, because its device may
 /// have been replaced or have got another address.
@@ -22,7 +22,7 @@ const REOPEN_AFTER_MISSES: u32 = 3;
 
 /// The devices of the floating addresses.
 pub trait Devices {
-    fn execute(&mut self, order: DeviceOrder) -> impl Future<Output = DeviceReport>;
+    fn execute(&mut self, command: DeviceCommand) -> impl Future<Output = DeviceReport>;
     fn link(&self, device: &str) -> Link;
     /// Asks for an address on its device. Returns the machine that has answered since the last call.
     fn probe(&mut self, placed: &Placed) -> Option<Mac>;
@@ -37,7 +37,7 @@ pub trait Devices {
 /// The devices of this machine's kernel.
 #[derive(Default)]
 pub struct KernelDevices {
-    /// `None` on a node without floating addresses, which needs no privileges and gets no orders.
+    /// `None` on a node without floating addresses, which needs no privileges and gets no commands.
     floating: Option<Floating>,
     probes: BTreeMap<IpAddr, Probe>,
     /// `None` for a device without neighbours.
@@ -74,19 +74,19 @@ impl KernelDevices {
 }
 
 impl Devices for KernelDevices {
-    async fn execute(&mut self, order: DeviceOrder) -> DeviceReport {
+    async fn execute(&mut self, command: DeviceCommand) -> DeviceReport {
         let mut report = DeviceReport::default();
         let Some(floating) = &mut self.floating else { return report };
         let address = |placed: &Placed| placed.address;
-        match order {
-            DeviceOrder::Permit(until) => floating.permit(until),
-            DeviceOrder::Take(placed) => {
+        match command {
+            DeviceCommand::Permit(until) => floating.permit(until),
+            DeviceCommand::Take(placed) => {
                 if let Err(error) = floating.take(&placed) {
                     tracing::error!(address = %placed.address, %error, "could not take a floating address: trying again");
                     report.failing.push(placed.address);
                 }
             }
-            DeviceOrder::Refresh => {
+            DeviceCommand::Refresh => {
                 let refreshed = floating.refresh();
                 for error in refreshed.failed {
                     tracing::error!(%error, "a floating address could not be refreshed: trying again");
@@ -94,13 +94,13 @@ impl Devices for KernelDevices {
                 report.back = refreshed.back.iter().map(address).collect();
                 report.failing = floating.failing().map(address).collect();
             }
-            DeviceOrder::Release(placed) => {
+            DeviceCommand::Release(placed) => {
                 if let Err(error) = floating.release(&placed) {
                     tracing::error!(address = %placed.address, %error, "could not release a floating address");
                     report.failing.push(placed.address);
                 }
             }
-            DeviceOrder::Announce => {
+            DeviceCommand::Announce => {
                 for error in floating.announce_held() {
                     tracing::warn!(%error, "a floating address could not be announced");
                 }
@@ -109,7 +109,7 @@ impl Devices for KernelDevices {
         report
     }
 
-    /// A device that cannot be probed counts as silent. The order to take the address then fails, and
+    /// A device that cannot be probed counts as silent. The command to take the address then fails, and
     /// reports the cause.
     fn probe(&mut self, placed: &Placed) -> Option<Mac> {
         let probe = match self.probes.entry(placed.address) {

@@ -289,8 +289,8 @@ impl<D: Devices> Driver<D> {
     async fn carry_out(&mut self, output: Output) -> Option<Input> {
         let delivery = &self.host.delivery;
         match output {
-            Output::Device(order) => {
-                return Some(Input::Device(self.host.devices.execute(order).await));
+            Output::Device(command) => {
+                return Some(Input::Device(self.host.devices.execute(command).await));
             }
             Output::Probe(placed) => {
                 let answer = self.host.devices.probe(&placed);
@@ -374,7 +374,7 @@ async fn wait_until(deadline: Instant, timer: Option<&mut Timer>) {
     }
 }
 
-/// The answers of the shards to one order.
+/// The answers of the shards to one command.
 struct ShardAnswers<T> {
     receiver: Receiver<T>,
     received: Vec<T>,

@@ -38,7 +38,7 @@ pub(super) enum Tenure {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum GroupState {
     Here,
     Leaving,
     Released,
@@ -54,7 +54,7 @@ enum Place {
 
 /// Something to do for the shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum GroupCommand {
     Held(u32),
     Lost(u32),
     Moved(u32),
@@ -81,13 +81,13 @@ pub(super) struct GroupMoves {
     /// The time by which the hand-over delay is shorter than the default. A group is overdue so much
     /// later, because a short lease must not cost connections that the usual one would keep.
     shortened: Duration,
-    places: BTreeMap<u32, Place>,
+    states: BTreeMap<u32, GroupState>,
     epoch: u64,
     /// The groups whose calls the shards still have. True if another node may have held the group since.
     forfeited: BTreeMap<u32, bool>,
     /// The current step and its deadline. Groups that are asked for meanwhile wait for their turn.
     step: Option<(Step, Instant)>,
-    orders: VecDeque<Order>,
+    commands: VecDeque<GroupCommand>,
 }
 
 impl GroupMoves {
@@ -104,7 +104,7 @@ impl GroupMoves {
         }
     }
 
-    /// `answer` is the shards' combined answer to the last order that expects one, once all have
+    /// `answer` is the shards' combined answer to the last command that expects one, once all have
     /// replied. `patience` applies to groups that begin to leave now.
     pub(super) fn handle(
         &mut self,
@@ -116,7 +116,7 @@ impl GroupMoves {
         for (group, tenure) in tenures {
             self.follow(now, *group, *tenure);
         }
-        let leaving = self.places.iter().filter(|(_, place)| **place == Place::Leaving);
+        let leaving = self.states.iter().filter(|(_, state)| **state == GroupState::Leaving);
         let groups: Vec<u32> = leaving.map(|(group, _)| *group).collect();
         if groups.is_empty() {
             self.step = None;
@@ -135,58 +135,62 @@ impl GroupMoves {
             Some((Step::HandOver(HandOverRound::Last), _)) => (Step::Disconnect, now + STEP_WITHIN),
             Some((Step::Disconnect, _)) => {
                 self.step = None;
-                return self.places.extend(groups.iter().map(|group| (*group, Place::Released)));
+                return self
+                    .states
+                    .extend(groups.iter().map(|group| (*group, GroupState::Released)));
             }
         };
         self.step = Some(next);
-        self.orders.push_back(match next.0 {
-            Step::HandOver(round) => Order::HandOver(groups, round),
-            Step::Disconnect => Order::Disconnect(groups),
+        self.commands.push_back(match next.0 {
+            Step::HandOver(round) => GroupCommand::HandOver(groups, round),
+            Step::Disconnect => GroupCommand::Disconnect(groups),
         });
     }
 
     fn follow(&mut self, now: Instant, group: u32, tenure: Tenure) {
-        let before = self.places.get(&group).copied();
-        let (place, order) = match (tenure, before) {
-            (Tenure::Vacant, Some(Place::Vacant { overdue_at: Some(at) })) if now >= at => {
+        let before = self.states.get(&group).copied();
+        let (state, command) = match (tenure, before) {
+            (Tenure::Vacant, Some(GroupState::Vacant { overdue_at: Some(at) })) if now >= at => {
                 // Addresses that a former process has left on the devices go on accepting connections.
                 let overdue_at = (!self.forfeited.contains_key(&group)).then(|| now + OVERDUE);
-                (Place::Vacant { overdue_at }, Some(Order::Overdue(group)))
+                (GroupState::Vacant { overdue_at }, Some(GroupCommand::Overdue(group)))
             }
-            (Tenure::Held, Some(Place::Here))
-            | (Tenure::Asked, Some(Place::Leaving | Place::Released))
-            | (Tenure::Vacant, Some(Place::Vacant { .. }))
-            | (Tenure::Elsewhere, Some(Place::Elsewhere)) => return,
-            (Tenure::Held, _) => (Place::Here, Some(Order::Held(group))),
+            (Tenure::Held, Some(GroupState::Here))
+            | (Tenure::Asked, Some(GroupState::Leaving | GroupState::Released))
+            | (Tenure::Vacant, Some(GroupState::Vacant { .. }))
+            | (Tenure::Elsewhere, Some(GroupState::Elsewhere)) => return,
+            (Tenure::Held, _) => (GroupState::Here, Some(GroupCommand::Held(group))),
             (Tenure::Asked, _) if self.step.is_some() => return,
-            (Tenure::Asked, _) => (Place::Leaving, None),
+            (Tenure::Asked, _) => (GroupState::Leaving, None),
             (Tenure::Vacant, _) => {
                 let overdue_at = Some(now + OVERDUE + self.shortened);
-                (Place::Vacant { overdue_at }, Some(Order::Lost(group)))
+                (GroupState::Vacant { overdue_at }, Some(GroupCommand::Lost(group)))
             }
-            (Tenure::Elsewhere, Some(Place::Moving { until })) if now < until => return,
-            (Tenure::Elsewhere, Some(Place::Moving { .. })) => {
-                (Place::Elsewhere, Some(Order::Moved(group)))
+            (Tenure::Elsewhere, Some(GroupState::Moving { until })) if now < until => return,
+            (Tenure::Elsewhere, Some(GroupState::Moving { .. })) => {
+                (GroupState::Elsewhere, Some(GroupCommand::Moved(group)))
             }
             (Tenure::Elsewhere, _) => {
-                (Place::Moving { until: now + SETTLE }, Some(Order::Lost(group)))
+                (GroupState::Moving { until: now + SETTLE }, Some(GroupCommand::Lost(group)))
             }
         };
-        match place {
-            Place::Here => {
+        match state {
+            GroupState::Here => {
                 let was_away = self.forfeited.insert(group, false) == Some(true);
-                self.orders.extend(was_away.then_some(Order::Returned(group)));
+                self.commands.extend(was_away.then_some(GroupCommand::Returned(group)));
             }
-            Place::Moving { .. } => _ = self.forfeited.entry(group).and_modify(|is| *is = true),
-            Place::Elsewhere => _ = self.forfeited.remove(&group),
-            Place::Leaving | Place::Released | Place::Vacant { .. } => {}
+            GroupState::Moving { .. } => {
+                _ = self.forfeited.entry(group).and_modify(|is| *is = true)
+            }
+            GroupState::Elsewhere => _ = self.forfeited.remove(&group),
+            GroupState::Leaving | GroupState::Released | GroupState::Vacant { .. } => {}
         }
-        self.places.insert(group, place);
-        self.orders.extend(order);
+        self.states.insert(group, state);
+        self.commands.extend(command);
     }
 
-    pub(super) fn poll(&mut self) -> Option<Order> {
-        self.orders.pop_front()
+    pub(super) fn poll(&mut self) -> Option<GroupCommand> {
+        self.commands.pop_front()
     }
 
     /// Whether calls are being handed over.
@@ -201,13 +205,16 @@ impl GroupMoves {
 
     /// Whether the addresses of a group may be gone, and the shards still wait for its next holder.
     pub(super) fn is_in_transit(&self, group: u32) -> bool {
-        let place = self.places.get(&group);
-        matches!(place, Some(Place::Vacant { .. } | Place::Released | Place::Moving { .. }))
+        let state = self.states.get(&group);
+        matches!(
+            state,
+            Some(GroupState::Vacant { .. } | GroupState::Released | GroupState::Moving { .. })
+        )
     }
 
     /// Whether no call needs the addresses of a group on this node any more.
     pub(super) fn may_release(&self, group: u32) -> bool {
-        !matches!(self.places.get(&group), Some(Place::Here | Place::Leaving))
+        !matches!(self.states.get(&group), Some(GroupState::Here | GroupState::Leaving))
     }
 }
 
@@ -227,11 +234,14 @@ mod tests {
         /// A node that holds the groups 1 and 2.
         fn new() -> Bench {
             let mut bench = Bench { moves: GroupMoves::default(), now: Instant::now() };
-            assert_eq!(bench.see([Held, Held], None), [Order::Held(1), Order::Held(2)]);
+            assert_eq!(
+                bench.see([Held, Held], None),
+                [GroupCommand::Held(1), GroupCommand::Held(2)]
+            );
             bench
         }
 
-        fn see(&mut self, tenures: [Tenure; 2], answer: Option<usize>) -> Vec<Order> {
+        fn see(&mut self, tenures: [Tenure; 2], answer: Option<usize>) -> Vec<GroupCommand> {
             self.moves.handle(self.now, &(1..).zip(tenures).collect(), answer, PATIENCE);
             std::iter::from_fn(|| self.moves.poll()).collect()
         }
@@ -240,22 +250,22 @@ mod tests {
     #[test]
     fn addresses_go_only_after_their_calls_and_connections() {
         let mut b = Bench::new();
-        for (answer, orders) in [
-            (None, vec![Order::HandOver(vec![1], Patient)]),
+        for (answer, commands) in [
+            (None, vec![GroupCommand::HandOver(vec![1], Patient)]),
             (None, vec![]),
-            (Some(3), vec![Order::HandOver(vec![1], Patient)]),
-            (Some(0), vec![Order::HandOver(vec![1], Last)]),
-            (Some(0), vec![Order::Disconnect(vec![1])]),
+            (Some(3), vec![GroupCommand::HandOver(vec![1], Patient)]),
+            (Some(0), vec![GroupCommand::HandOver(vec![1], Last)]),
+            (Some(0), vec![GroupCommand::Disconnect(vec![1])]),
         ] {
-            assert_eq!(b.see([Asked, Held], answer), orders);
+            assert_eq!(b.see([Asked, Held], answer), commands);
             assert!(b.moves.is_busy() && !b.moves.may_release(1));
         }
         assert_eq!(b.see([Asked, Held], Some(0)), []);
         assert!(!b.moves.is_busy() && b.moves.may_release(1) && !b.moves.may_release(2));
-        assert_eq!(b.see([Elsewhere, Held], None), [Order::Lost(1)]);
+        assert_eq!(b.see([Elsewhere, Held], None), [GroupCommand::Lost(1)]);
         assert_eq!(b.see([Elsewhere, Held], None), []);
         b.now += SETTLE;
-        assert_eq!(b.see([Elsewhere, Held], None), [Order::Moved(1)]);
+        assert_eq!(b.see([Elsewhere, Held], None), [GroupCommand::Moved(1)]);
         assert_eq!(b.see([Elsewhere, Held], None), []);
     }
 
@@ -265,9 +275,9 @@ mod tests {
             let mut b = Bench::new();
             b.see([Asked, Asked], None);
             b.now += PATIENCE;
-            assert_eq!(b.see([Asked, Asked], answer), [Order::HandOver(vec![1, 2], Last)]);
+            assert_eq!(b.see([Asked, Asked], answer), [GroupCommand::HandOver(vec![1, 2], Last)]);
             b.now += STEP_WITHIN;
-            assert_eq!(b.see([Asked, Asked], answer), [Order::Disconnect(vec![1, 2])]);
+            assert_eq!(b.see([Asked, Asked], answer), [GroupCommand::Disconnect(vec![1, 2])]);
             b.now += STEP_WITHIN;
             b.see([Asked, Asked], answer);
             assert!(b.moves.may_release(1) && b.moves.may_release(2));
@@ -281,7 +291,7 @@ mod tests {
             for _ in 0..steps {
                 b.see([Asked, Held], Some(0));
             }
-            assert_eq!(b.see([Held, Held], Some(0)), [Order::Held(1)]);
+            assert_eq!(b.see([Held, Held], Some(0)), [GroupCommand::Held(1)]);
             assert!(!b.moves.is_busy() && !b.moves.may_release(1));
         }
     }
@@ -294,29 +304,35 @@ mod tests {
             b.see([Asked, Asked], Some(0));
             assert!(!b.moves.may_release(2));
         }
-        assert_eq!(b.see([Asked, Asked], None), [Order::HandOver(vec![2], Patient)]);
+        assert_eq!(b.see([Asked, Asked], None), [GroupCommand::HandOver(vec![2], Patient)]);
     }
 
     #[test]
     fn a_group_that_another_node_has_had_does_not_come_back_unnoticed() {
         let mut b = Bench::new();
         b.see([Elsewhere, Vacant], None);
-        assert_eq!(b.see([Held, Held], None), [Order::Returned(1), Order::Held(1), Order::Held(2)]);
+        assert_eq!(
+            b.see([Held, Held], None),
+            [GroupCommand::Returned(1), GroupCommand::Held(1), GroupCommand::Held(2)]
+        );
 
         b.see([Vacant, Elsewhere], None);
         b.moves.note_epoch(1);
         b.now += SETTLE;
-        assert_eq!(b.see([Vacant, Elsewhere], None), [Order::Moved(2)]);
-        assert_eq!(b.see([Held, Held], None), [Order::Returned(1), Order::Held(1), Order::Held(2)]);
+        assert_eq!(b.see([Vacant, Elsewhere], None), [GroupCommand::Moved(2)]);
+        assert_eq!(
+            b.see([Held, Held], None),
+            [GroupCommand::Returned(1), GroupCommand::Held(1), GroupCommand::Held(2)]
+        );
     }
 
     #[test]
     fn a_group_that_stays_away_is_overdue_once() {
         let mut b = Bench::new();
         b.see([Vacant, Vacant], None);
-        assert_eq!(b.see([Vacant, Held], None), [Order::Held(2)]);
+        assert_eq!(b.see([Vacant, Held], None), [GroupCommand::Held(2)]);
         b.now += OVERDUE;
-        assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
+        assert_eq!(b.see([Vacant, Held], None), [GroupCommand::Overdue(1)]);
         b.now += OVERDUE;
         assert_eq!(b.see([Vacant, Held], None), []);
     }
@@ -327,7 +343,7 @@ mod tests {
         b.see([Vacant, Held], None);
         for _ in 0..3 {
             b.now += OVERDUE;
-            assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
+            assert_eq!(b.see([Vacant, Held], None), [GroupCommand::Overdue(1)]);
         }
     }
 
@@ -336,18 +352,18 @@ mod tests {
         let mut b = Bench { moves: GroupMoves::new(Duration::from_millis(280)), ..Bench::new() };
         b.see([Vacant, Vacant], None);
         b.now += Duration::from_millis(1_499);
-        assert_eq!(b.see([Vacant, Held], None), [Order::Held(2)]);
+        assert_eq!(b.see([Vacant, Held], None), [GroupCommand::Held(2)]);
         b.now += Duration::from_millis(1);
-        assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
+        assert_eq!(b.see([Vacant, Held], None), [GroupCommand::Overdue(1)]);
     }
 
     #[test]
     fn a_lost_lease_ends_no_call_until_another_node_has_the_group() {
         let mut b = Bench::new();
-        assert_eq!(b.see([Vacant, Vacant], None), [Order::Lost(1), Order::Lost(2)]);
+        assert_eq!(b.see([Vacant, Vacant], None), [GroupCommand::Lost(1), GroupCommand::Lost(2)]);
         b.now += PATIENCE;
-        assert_eq!(b.see([Held, Elsewhere], None), [Order::Held(1), Order::Lost(2)]);
+        assert_eq!(b.see([Held, Elsewhere], None), [GroupCommand::Held(1), GroupCommand::Lost(2)]);
         b.now += SETTLE;
-        assert_eq!(b.see([Held, Elsewhere], None), [Order::Moved(2)]);
+        assert_eq!(b.see([Held, Elsewhere], None), [GroupCommand::Moved(2)]);
     }
 }

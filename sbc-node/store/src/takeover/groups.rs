@@ -1,5 +1,5 @@
 //! Keeps the shards in step with the address groups: gives [`GroupMoves`] the facts, and turns its
-//! orders into outputs.
+//! commands into outputs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use super::addresses::{Addresses, Goal};
 use super::conflicts::Conflicts;
 use super::contract::{Host, Output, Settings};
 use super::drain::Holding;
-use super::group_moves::{GroupMoves, Order, PATIENCE, Tenure};
+use super::group_moves::{GroupCommand, GroupMoves, PATIENCE, Tenure};
 use super::step::Step;
 
 /// The shortest time between two steps of a hand-over.
@@ -84,41 +84,41 @@ impl Groups {
         let answer = if step.now >= self.next_at { self.answer.take() } else { None };
         self.moves.note_epoch(step.facts.epoch);
         self.moves.handle(step.now, &tenures, answer, patience);
-        while let Some(order) = self.moves.poll() {
-            self.carry_out(step, order);
+        while let Some(command) = self.moves.poll() {
+            self.carry_out(step, command);
         }
     }
 
-    fn carry_out(&mut self, step: &mut Step<'_, impl Host>, order: Order) {
-        match order {
-            Order::Held(group) => {
+    fn carry_out(&mut self, step: &mut Step<'_, impl Host>, command: GroupCommand) {
+        match command {
+            GroupCommand::Held(group) => {
                 step.broadcast(Command::Group { group, change: GroupChange::Held })
             }
-            Order::Lost(group) => {
+            GroupCommand::Lost(group) => {
                 step.broadcast(Command::Group { group, change: GroupChange::Lost })
             }
-            Order::Returned(group) => {
+            GroupCommand::Returned(group) => {
                 // The calls that come back are adopted like those of another node. The reset comes
                 // first: a parked message has its call adopted at once, and that may open a connection.
                 step.push(self.disconnect(None, &[group], AddressLoss::Certain));
                 let change = GroupChange::Returned { calls: calls_of(step, group, None) };
                 step.broadcast(Command::Group { group, change });
             }
-            Order::Moved(group) => {
+            GroupCommand::Moved(group) => {
                 let change = GroupChange::Moved { calls: calls_of(step, group, Some(step.id)) };
                 step.broadcast(Command::Group { group, change });
                 // Close connections that were opened at the last moment, or whose address left
                 // without a move.
                 step.push(self.disconnect(None, &[group], AddressLoss::Certain));
             }
-            Order::Overdue(group) => {
+            GroupCommand::Overdue(group) => {
                 step.push(self.disconnect(None, &[group], AddressLoss::Suspected));
             }
-            Order::HandOver(groups, round) => {
+            GroupCommand::HandOver(groups, round) => {
                 let number = self.begin_step(step.now);
                 step.push(Output::HandOver { step: number, groups, round });
             }
-            Order::Disconnect(groups) => {
+            GroupCommand::Disconnect(groups) => {
                 let number = Some(self.begin_step(step.now));
                 step.push(self.disconnect(number, &groups, AddressLoss::Planned));
             }

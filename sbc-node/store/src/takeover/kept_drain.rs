@@ -15,7 +15,7 @@ pub(super) struct KeptDrain {
     epoch: Option<u64>,
     /// Whether the row showed an operator's drain, perhaps a suspended one, before the node was down.
     is_ordered: bool,
-    /// Whether the node was declared down, and its row does not fit the operator's order yet.
+    /// Whether the node was declared down, and its row does not fit the operator's command yet.
     was_down: bool,
 }
 
@@ -35,11 +35,11 @@ impl KeptDrain {
             }
             Some(NodeState::Joining) | None => return,
         };
-        let shows_order = facts.is_last_resort || (is_drained && !facts.is_drain_automatic);
+        let shows_drain = facts.is_last_resort || (is_drained && !facts.is_drain_automatic);
         let is_wanted = self.is_ordered || step.host.admission() == Admission::Closed;
-        if !self.was_down || shows_order || !is_wanted {
+        if !self.was_down || shows_drain || !is_wanted {
             self.was_down = false;
-            self.is_ordered = shows_order;
+            self.is_ordered = shows_drain;
         } else if is_drained {
             // The leader has drained the node first, and would end that drain with the impairment.
             step.propose(Purpose::Drain, Command::unmark_drain(step.id));

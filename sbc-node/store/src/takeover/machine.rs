@@ -267,7 +267,7 @@ impl Parts {
         if self.audit.note_census(step, self.declarations.passing(), shards) {
             self.regain_quorum(step);
         }
-        // The admin service also opens and closes the shards, and the two orders may have crossed.
+        // The admin service also opens and closes the shards, and the two commands may have crossed.
         self.drain.follow(step);
         let refuses = self.must_refuse_calls(step.facts);
         if shards.unwrap_or_default().iter().any(|shard| shard.is_draining != refuses) {

@@ -8,14 +8,14 @@ use sbc_base::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::item_kinds::Kind;
-use crate::table::{RowNews, Terms, Write};
+use crate::table::{RowUpdates, Terms, Write};
 
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// The place of this node in its cluster, at the time of a turn.
+/// The membership of this node in its cluster, at the time of a turn.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct NodeMembership {
     /// The lease ends before the cluster declares a node down, so two nodes never use a connection at once.
     pub has_lease: bool,
     /// The members that have not been declared down.
@@ -64,11 +64,11 @@ impl Claim {
         self.kind.name(&self.key)
     }
 
-    pub fn take(&mut self, news: &RowNews) {
-        if news.are_all {
+    pub fn take(&mut self, updates: &RowUpdates) {
+        if updates.are_all {
             self.rows.clear();
         }
-        for (name, value) in &news.changes {
+        for (name, value) in &updates.changes {
             let Some(key) = self.kind.key(name.as_bytes()) else { continue };
             match value {
                 Some(value) => self.rows.insert(key.to_owned(), value.clone()),
@@ -106,11 +106,16 @@ impl Claim {
     }
 
     /// Call this in each turn without a connection. It claims the row, unless another live node has it.
-    pub fn pursue(&mut self, now: Instant, standing: &Standing, is_wanted: bool) -> Option<Write> {
+    pub fn pursue(
+        &mut self,
+        now: Instant,
+        membership: &NodeMembership,
+        is_wanted: bool,
+    ) -> Option<Write> {
         if self.deadline().is_some_and(|until| until <= now) {
             self.phase = Phase::Standby;
         }
-        if !matches!(self.phase, Phase::Standby) || !standing.has_lease {
+        if !matches!(self.phase, Phase::Standby) || !membership.has_lease {
             return None;
         }
         if !is_wanted {
@@ -118,7 +123,7 @@ impl Claim {
             return if self.is_own() { self.release(now, true) } else { None };
         }
         let other = self.holder(&self.key).filter(|holder| holder.node != self.node);
-        if other.is_some_and(|other| standing.live_nodes.contains(&other.node)) {
+        if other.is_some_and(|other| membership.live_nodes.contains(&other.node)) {
             return None;
         }
         self.phase = Phase::Claiming;

@@ -102,7 +102,7 @@ kinds! {
 
     SMS_BASES = left_out("sms/bases/");
     SMS_BINDS = left_out("sms/bind/");
-    // Each message centre has a folder in these, and the bound is that of a folder.
+    // Each SMSC has a key prefix in these, and the bound is that of one key prefix.
     SMS_CLOSED = left_out("sms/closed/").at_most(100_000);
     SMS_INCOMING = left_out("sms/in/").at_most(10_000);
     SMS_JOINED = left_out("sms/joined/").at_most(100_000);
@@ -114,9 +114,9 @@ kinds! {
     SMS_UNMATCHED = left_out("sms/unmatched/").at_most(1_000);
 
     XMPP_CONNECTIONS = left_out("xmpp/connection/");
-    // Each gateway to XMPP has a folder in these, and the bound is that of a folder.
+    // Each gateway to XMPP has a key prefix in these, and the bound is that of one key prefix.
     XMPP_CONTACTS = left_out("xmpp/contact/");
-    XMPP_ERRANDS = left_out("xmpp/errand/").at_most(2_000);
+    XMPP_REQUESTS = left_out("xmpp/errand/").at_most(2_000);
     XMPP_SUBSCRIBERS = left_out("xmpp/subscriber/").at_most(50_000);
     XMPP_WATCHERS = left_out("xmpp/watcher/").at_most(50_000);
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! machine ── Write ──▶ the cluster's log, or Memory on a node alone
-//!         ◀─ RowNews ─ all rows, then their changes and the ends of the writes
+//!         ◀─ RowUpdates ─ all rows, then their changes and the ends of the writes
 //! ```
 //!
 //! A new table is a line in [`item_kinds`] and a type that implements [`Row`]. A machine keeps a [`Table`] of
@@ -16,8 +16,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use claim::{Claim, Standing};
+pub use claim::{Claim, NodeMembership};
 pub use item_kinds::Kind;
 pub use memory::Memory;
 pub use row::{JsonRow, Row};
-pub use table::{RowNews, Table, Terms, Write};
+pub use table::{RowUpdates, Table, Terms, Write};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::table::{RowNews, Terms, Write};
+use crate::table::{RowUpdates, Terms, Write};
 
 /// Applies each write at once, as the log would. Times are milliseconds of a clock that never steps.
 #[derive(Debug, Default)]
@@ -12,7 +12,7 @@ pub struct Memory {
     /// Each value with the time at which it expires.
     rows: BTreeMap<String, (Bytes, u64)>,
     by_expiry: BTreeSet<(u64, String)>,
-    news: RowNews,
+    updates: RowUpdates,
 }
 
 impl Memory {
@@ -23,7 +23,7 @@ impl Memory {
             Terms::Always { lifetime } => (true, lifetime),
             Terms::InPlaceOf(expected) => (expected == present, None),
         };
-        self.news.written.push((name.clone(), is_applied));
+        self.updates.written.push((name.clone(), is_applied));
         if is_applied {
             let lifetime_ms = lifetime.and_then(|it| u64::try_from(it.as_millis()).ok());
             self.set(name, value, now_ms.saturating_add(lifetime_ms.unwrap_or(u64::MAX)));
@@ -31,16 +31,16 @@ impl Memory {
     }
 
     /// All that has happened since the last call.
-    pub fn news(&mut self, now_ms: u64) -> RowNews {
+    pub fn updates(&mut self, now_ms: u64) -> RowUpdates {
         self.expire(now_ms);
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.updates)
     }
 
-    /// Lets the next news have all rows.
+    /// Lets the next updates have all rows.
     pub fn rewind(&mut self) {
         let all = self.rows.iter().map(|(name, (value, _))| (name.clone(), Some(value.clone())));
-        self.news.changes = all.collect();
-        self.news.are_all = true;
+        self.updates.changes = all.collect();
+        self.updates.are_all = true;
     }
 
     pub fn rows(&self) -> impl Iterator<Item = (&str, &Bytes)> {
@@ -60,7 +60,7 @@ impl Memory {
             self.rows.insert(name.clone(), (value.clone(), until_ms));
             self.by_expiry.insert((until_ms, name.clone()));
         }
-        self.news.changes.push((name, value));
+        self.updates.changes.push((name, value));
     }
 
     fn expire(&mut self, now_ms: u64) {

@@ -1,4 +1,4 @@
-//! A node's copy of the rows of one kind, the writes to them, and the news that keep the copy up to date.
+//! A node's copy of the rows of one kind, the writes to them, and the updates that keep the copy up to date.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -39,7 +39,7 @@ impl Write {
 
 /// All that has happened to the rows up to one entry of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RowNews {
+pub struct RowUpdates {
     /// Names with their values; `None` if the row is deleted or has expired.
     pub changes: Vec<(String, Option<Bytes>)>,
     /// The rows that `changes` does not name are deleted.
@@ -49,17 +49,18 @@ pub struct RowNews {
     pub written: Vec<(String, bool)>,
 }
 
-impl RowNews {
+impl RowUpdates {
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.written.is_empty() && !self.are_all
     }
 }
 
 /// The rows of one kind by their keys, which are their names without the prefix. A write shows in it only
-/// when it comes back as [`RowNews`]. The values are shared with the cluster's tables, and decoded when they are read.
+/// when it comes back as [`RowUpdates`]. The values are shared with the cluster's tables, and decoded when they
+/// are read.
 #[derive(Debug)]
 pub struct Table<R> {
-    folder: String,
+    key_prefix: String,
     values: BTreeMap<String, Bytes>,
     row: PhantomData<fn() -> R>,
 }
@@ -71,18 +72,18 @@ impl<R: Row> Default for Table<R> {
 }
 
 impl<R: Row> Table<R> {
-    /// The part of a kind whose names go on with `folder` after the prefix.
-    pub fn within(folder: &str) -> Table<R> {
-        Table { folder: folder.to_owned(), values: BTreeMap::new(), row: PhantomData }
+    /// The part of a kind whose names go on with `key_prefix` after the prefix.
+    pub fn within(key_prefix: &str) -> Table<R> {
+        Table { key_prefix: key_prefix.to_owned(), values: BTreeMap::new(), row: PhantomData }
     }
 
     /// Takes the changes of its own rows. Returns each key that has got another value, with its former row.
-    pub fn take(&mut self, news: &RowNews) -> BTreeMap<String, Option<R>> {
+    pub fn take(&mut self, updates: &RowUpdates) -> BTreeMap<String, Option<R>> {
         let mut latest: BTreeMap<String, Option<&Bytes>> = BTreeMap::new();
-        if news.are_all {
+        if updates.are_all {
             latest.extend(self.values.keys().map(|key| (key.clone(), None)));
         }
-        for (name, value) in &news.changes {
+        for (name, value) in &updates.changes {
             latest.extend(self.key(name).map(|key| (key.to_owned(), value.as_ref())));
         }
         let mut changed = BTreeMap::new();
@@ -100,11 +101,11 @@ impl<R: Row> Table<R> {
 
     /// The key in the name of an item; `None` if that belongs to another table.
     pub fn key<'n>(&self, name: &'n str) -> Option<&'n str> {
-        name.strip_prefix(R::KIND.prefix)?.strip_prefix(&self.folder)
+        name.strip_prefix(R::KIND.prefix)?.strip_prefix(&self.key_prefix)
     }
 
     pub fn name(&self, key: &str) -> String {
-        [R::KIND.prefix, &self.folder, key].concat()
+        [R::KIND.prefix, &self.key_prefix, key].concat()
     }
 
     pub fn get(&self, key: &str) -> Option<R> {
@@ -144,11 +145,11 @@ impl<R: Row> Table<R> {
     }
 
     pub fn put(&self, key: &str, row: &R, lifetime: Option<Duration>) -> Write {
-        Write::put(&[&self.folder, key].concat(), row, lifetime)
+        Write::put(&[&self.key_prefix, key].concat(), row, lifetime)
     }
 
     pub fn delete(&self, key: &str) -> Write {
-        Write::delete::<R>(&[&self.folder, key].concat())
+        Write::delete::<R>(&[&self.key_prefix, key].concat())
     }
 
     /// Replaces or deletes a row, if it still has the value of this copy.

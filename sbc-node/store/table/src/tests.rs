@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::item_kinds::{KINDS, SMS_UNMATCHED, index_of};
-use crate::{Kind, Memory, Row, RowNews, Table, Write};
+use crate::{Kind, Memory, Row, RowUpdates, Table, Write};
 
 #[derive(Debug, PartialEq)]
 struct Digit(u8);
@@ -22,8 +22,8 @@ impl Row for Digit {
     }
 }
 
-fn changed(table: &mut Table<Digit>, news: &RowNews) -> Vec<(String, Option<u8>)> {
-    table.take(news).into_iter().map(|(key, former)| (key, former.map(|it| it.0))).collect()
+fn changed(table: &mut Table<Digit>, updates: &RowUpdates) -> Vec<(String, Option<u8>)> {
+    table.take(updates).into_iter().map(|(key, former)| (key, former.map(|it| it.0))).collect()
 }
 
 #[test]
@@ -31,11 +31,11 @@ fn a_table_takes_only_its_folder_and_reports_only_new_values() {
     let (mut memory, mut table) = (Memory::default(), Table::within("a/"));
     memory.write(0, table.put("x", &Digit(1), None));
     memory.write(0, Write::put("b/x", &Digit(2), None));
-    assert_eq!(changed(&mut table, &memory.news(0)), [("x".to_owned(), None)]);
+    assert_eq!(changed(&mut table, &memory.updates(0)), [("x".to_owned(), None)]);
     assert_eq!((table.name("x").as_str(), table.room()), ("sms/unmatched/a/x", 999));
     memory.rewind();
-    assert_eq!(changed(&mut table, &memory.news(0)), []);
-    let nothing = RowNews { are_all: true, ..RowNews::default() };
+    assert_eq!(changed(&mut table, &memory.updates(0)), []);
+    let nothing = RowUpdates { are_all: true, ..RowUpdates::default() };
     assert_eq!(changed(&mut table, &nothing), [("x".to_owned(), Some(1))]);
     assert!(table.is_empty());
 }
@@ -45,13 +45,13 @@ fn of_two_swaps_from_one_value_only_the_first_is_applied() {
     let (mut memory, mut table) = (Memory::default(), Table::default());
     let unreadable = Some(Bytes::from_static(b"?"));
     memory.write(0, Write { value: unreadable, ..table.delete("x") });
-    table.take(&memory.news(0));
+    table.take(&memory.updates(0));
     assert_eq!(table.get("x"), None);
     memory.write(0, table.swap("x", Some(&Digit(1))));
     memory.write(0, table.swap("x", None));
-    let news = memory.news(0);
-    assert_eq!(news.written, [(table.name("x"), true), (table.name("x"), false)]);
-    table.take(&news);
+    let updates = memory.updates(0);
+    assert_eq!(updates.written, [(table.name("x"), true), (table.name("x"), false)]);
+    table.take(&updates);
     assert_eq!(table.get("x"), Some(Digit(1)));
 }
 
@@ -61,9 +61,9 @@ fn a_row_expires_after_the_lifetime_of_its_last_write() {
     for now_ms in [0, 500] {
         memory.write(now_ms, table.put("x", &Digit(1), Some(Duration::from_secs(1))));
     }
-    table.take(&memory.news(1_499));
+    table.take(&memory.updates(1_499));
     assert_eq!(table.len(), 1);
-    assert_eq!(changed(&mut table, &memory.news(1_500)), [("x".to_owned(), Some(1))]);
+    assert_eq!(changed(&mut table, &memory.updates(1_500)), [("x".to_owned(), Some(1))]);
 }
 
 /// A prefix never changes, and no name is of two kinds.

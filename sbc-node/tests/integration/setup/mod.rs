@@ -23,7 +23,7 @@ fn init(file: &Path, answers: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn each_template_passes_the_check_without_a_question() {
+fn each_template_passes_the_check_without_a_query() {
     // The names of platforms are looked up at this name server alone.
     let server = Zone::new(&[]).serve();
     for template in TEMPLATES {

@@ -121,8 +121,8 @@ pub(crate) fn pack(format: AmrFormat, frames: &[Frame], payload: &mut Vec<u8>) {
         for (byte, done) in part.iter().zip((0..bits).step_by(8)) {
             let byte = byte & first_bits(bits - done);
             let spread = (u16::from_be_bytes([byte, 0]) >> (at % 8)).to_be_bytes();
-            let place = payload[(at + done) / 8..].iter_mut();
-            place.zip(spread).for_each(|(place, bits)| *place |= bits);
+            let slot = payload[(at + done) / 8..].iter_mut();
+            slot.zip(spread).for_each(|(slot, bits)| *slot |= bits);
         }
         at += room(format, bits);
     };

@@ -14,7 +14,7 @@ use sbc_b2bua::service::{
 };
 use sbc_contract::sip::value::DialogRef;
 use sbc_contract::sip::{HeaderName, Message};
-use sbc_contract::{CdrBot, ComponentOrder, Config};
+use sbc_contract::{CdrBot, ComponentCommand, Config};
 
 /// The service for the calls of bots.
 #[derive(Debug)]
@@ -33,9 +33,9 @@ impl CallService for Bots {
         &mut self,
         cx: &mut dyn ServiceContext,
         _: FindCall<'_, '_>,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
-        let ComponentOrder::Bot(tag, report) = command else { return None };
+        let ComponentCommand::Bot(tag, report) = command else { return None };
         // The dialog may have ended while the report was on its way.
         let (call, side) = cx.dialog(tag)?;
         let bot = CdrBot { side, report: *report };

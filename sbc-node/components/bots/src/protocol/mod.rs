@@ -40,7 +40,7 @@ impl Role {
 
 /// A message of a bot.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum BotCommand {
     /// Whole samples, in the protocol's format.
     Audio(Vec<u8>),
     /// The text that [`Messages::mark`] returns to the bot.
@@ -50,7 +50,7 @@ pub(crate) enum Order {
     Transfer(Result<Transfer, Mistake>),
     /// Gives a transfer up.
     Cancel,
-    /// The person of a briefing takes the caller.
+    /// The person of a consultation call takes the caller.
     Accept,
     Keys(String),
 }
@@ -63,8 +63,9 @@ pub(crate) struct Transfer {
     /// The time in which the target must answer.
     #[serde(default, deserialize_with = "seconds")]
     pub(crate) timeout: Option<Duration>,
-    /// The parameters for the briefing of a warm transfer.
-    pub(crate) briefing: Option<Parameters>,
+    /// The parameters for the consultation call of a warm transfer.
+    #[serde(rename = "briefing")]
+    pub(crate) consultation: Option<Parameters>,
     /// The gateway stays between the caller and the target. Only `<Dial>` asks for that.
     #[serde(skip)]
     pub(crate) is_bridge: bool,
@@ -91,7 +92,7 @@ impl<'a> Names<'a> {
 
 /// Reads and writes the messages of one connection. A protocol that lacks a message returns `None`.
 pub(crate) trait Messages: Send {
-    fn read(&self, data: Data) -> Result<Order, Mistake>;
+    fn read(&self, data: Data) -> Result<BotCommand, Mistake>;
 
     /// The message before [`Messages::start`].
     fn connected(&mut self) -> Option<String>;

@@ -8,7 +8,7 @@ use sbc_bot_types::{Parameters, Tracks};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Data, Messages, Mistake, Names, Order, TRACKS};
+use super::{BotCommand, Data, Messages, Mistake, Names, TRACKS};
 
 /// Room for a message with a frame of audio.
 const MEDIA_BYTES: usize = 448;
@@ -58,21 +58,21 @@ impl Twilio {
 }
 
 impl Messages for Twilio {
-    fn read(&self, data: Data) -> Result<Order, Mistake> {
+    fn read(&self, data: Data) -> Result<BotCommand, Mistake> {
         let Data::Text(text) = data else { return Err("it is a binary frame") };
         let envelope: Envelope = super::json(&text)?;
         match envelope.event.as_str() {
             "media" => {
                 let payload = envelope.media.ok_or("media has no media.payload")?.payload;
                 let audio = BASE64.decode(payload.as_bytes());
-                Ok(Order::Audio(audio.map_err(|_| "the audio is not base64")?))
+                Ok(BotCommand::Audio(audio.map_err(|_| "the audio is not base64")?))
             }
-            "mark" => Ok(Order::Mark(envelope.mark.ok_or("mark has no mark.name")?.name)),
-            "clear" => Ok(Order::Clear),
-            "transfer" => Ok(Order::Transfer(super::json(&text))),
-            "cancel" => Ok(Order::Cancel),
-            "accept" => Ok(Order::Accept),
-            "keys" => Ok(Order::Keys(envelope.keys.ok_or("keys has no keys")?)),
+            "mark" => Ok(BotCommand::Mark(envelope.mark.ok_or("mark has no mark.name")?.name)),
+            "clear" => Ok(BotCommand::Clear),
+            "transfer" => Ok(BotCommand::Transfer(super::json(&text))),
+            "cancel" => Ok(BotCommand::Cancel),
+            "accept" => Ok(BotCommand::Accept),
+            "keys" => Ok(BotCommand::Keys(envelope.keys.ok_or("keys has no keys")?)),
             _ => Err("its event is unknown"),
         }
     }

@@ -5,7 +5,7 @@ use sbc_bot_types::Parameters;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Data, Messages, Mistake, Names, Order};
+use super::{BotCommand, Data, Messages, Mistake, Names};
 
 #[derive(Deserialize)]
 struct Action {
@@ -20,21 +20,23 @@ pub(super) struct Vonage {
 }
 
 impl Messages for Vonage {
-    fn read(&self, data: Data) -> Result<Order, Mistake> {
+    fn read(&self, data: Data) -> Result<BotCommand, Mistake> {
         let text = match data {
-            Data::Binary(audio) if audio.len().is_multiple_of(2) => return Ok(Order::Audio(audio)),
+            Data::Binary(audio) if audio.len().is_multiple_of(2) => {
+                return Ok(BotCommand::Audio(audio));
+            }
             // All later samples would be noise.
             Data::Binary(_) => return Err("its audio ends within a sample of 16 bits"),
             Data::Text(text) => text,
         };
         let action: Action = super::json(&text)?;
         match action.action.as_str() {
-            "notify" => Ok(Order::Mark(action.payload.to_string())),
-            "clear" => Ok(Order::Clear),
-            "transfer" => Ok(Order::Transfer(super::json(&text))),
-            "cancel" => Ok(Order::Cancel),
-            "accept" => Ok(Order::Accept),
-            "keys" => Ok(Order::Keys(action.keys.ok_or("keys has no keys")?)),
+            "notify" => Ok(BotCommand::Mark(action.payload.to_string())),
+            "clear" => Ok(BotCommand::Clear),
+            "transfer" => Ok(BotCommand::Transfer(super::json(&text))),
+            "cancel" => Ok(BotCommand::Cancel),
+            "accept" => Ok(BotCommand::Accept),
+            "keys" => Ok(BotCommand::Keys(action.keys.ok_or("keys has no keys")?)),
             _ => Err("its action is unknown"),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sbc_table::item_kinds::{BOT_CALLS, BOT_DELEGATIONS, BOT_UPDATES};
-use sbc_table::{Kind, RowNews, Write};
+use sbc_table::{Kind, RowUpdates, Write};
 use tokio::sync::{Notify, watch};
 
 use super::row::{CallRow, Delegation, Update, parts_of};
@@ -21,18 +21,18 @@ const ENDED_BRIEFLY_FOR: Duration = Duration::from_secs(15);
 /// Ended calls leave this many rows to those that are up.
 const ROOM_FOR_LIVE: usize = 50_000;
 /// An update outlasts a takeover that is under way.
-const ORDER_FOR: Duration = Duration::from_secs(120);
+const UPDATE_TTL: Duration = Duration::from_secs(120);
 /// A change of the leader fails a write.
 const TRIES: u8 = 3;
 
-/// Give it the news of a feed of [`Ledger::KINDS`], pass [`Ledger::writes`] to that feed, and wait for the
+/// Give it the updates of a feed of [`Ledger::KINDS`], pass [`Ledger::writes`] to that feed, and wait for the
 /// feed or for [`Ledger::has_writes`].
 #[derive(Default)]
 pub struct Ledger {
     node: u64,
     state: Mutex<State>,
     has_writes: Notify,
-    has_news: watch::Sender<()>,
+    has_updates: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -86,34 +86,34 @@ impl Ledger {
     }
 
     /// Returns the new delegations for this node, with their keys.
-    pub(crate) fn take(&self, news: &RowNews) -> Vec<(String, Delegation)> {
-        if news.is_empty() {
+    pub(crate) fn take(&self, updates: &RowUpdates) -> Vec<(String, Delegation)> {
+        if updates.is_empty() {
             return Vec::new();
         }
         let state = &mut *self.state.lock();
-        for (name, is_applied) in &news.written {
+        for (name, is_applied) in &updates.written {
             if let (Some((write, tries @ 2..)), false) = (state.open.remove(name), is_applied) {
                 state.waiting.entry(name.clone()).or_insert((write, tries - 1));
             }
         }
-        for (key, row) in state.calls.take(news) {
+        for (key, row) in state.calls.take(updates) {
             match row.filter(|row| !row.status.is_final()) {
                 Some(row) => state.live.insert(key, row.node),
                 None => state.live.remove(&key),
             };
         }
-        for (key, update) in state.updates.take(news) {
+        for (key, update) in state.updates.take(updates) {
             if let Some(session) = state.sessions.get(&key) {
                 session.updates.send_replace(update);
             }
         }
-        let changed = state.delegations.take(news).into_iter();
+        let changed = state.delegations.take(updates).into_iter();
         let delegations = changed.filter_map(|(key, delegation)| Some((key, delegation?)));
         let delegations = delegations.filter(|(_, it)| it.node == self.node && it.reply.is_none());
-        // The former process of this node may have begun the delegations in the first news.
+        // The former process of this node may have begun the delegations in the first updates.
         let delegations = if state.has_all_rows { delegations.collect() } else { Vec::new() };
         state.has_all_rows = true;
-        self.has_news.send_replace(());
+        self.has_updates.send_replace(());
         delegations
     }
 
@@ -216,11 +216,11 @@ impl Ledger {
     }
 
     /// False if there is no room.
-    pub(crate) fn order(&self, key: &str, update: &Update) -> bool {
+    pub(crate) fn request_update(&self, key: &str, update: &Update) -> bool {
         let state = &mut *self.state.lock();
         let has_room = state.updates.admits(key);
         if has_room {
-            let write = state.updates.put(key, update, Some(ORDER_FOR));
+            let write = state.updates.put(key, update, Some(UPDATE_TTL));
             self.write(state, write, 1);
         }
         has_room
@@ -231,7 +231,7 @@ impl Ledger {
         let state = &mut *self.state.lock();
         let has_room = state.delegations.admits(key);
         if has_room {
-            let write = state.delegations.put(key, delegation, Some(ORDER_FOR));
+            let write = state.delegations.put(key, delegation, Some(UPDATE_TTL));
             self.write(state, write, 1);
         }
         has_room
@@ -250,11 +250,11 @@ impl Ledger {
         within: Duration,
         look: impl Fn(&State) -> Option<T>,
     ) -> Option<T> {
-        let mut news = self.has_news.subscribe();
+        let mut updates = self.has_updates.subscribe();
         let waiting = async {
             loop {
                 let found = self.look(&look);
-                if found.is_some() || news.changed().await.is_err() {
+                if found.is_some() || updates.changed().await.is_err() {
                     return found;
                 }
             }
@@ -296,10 +296,10 @@ mod tests {
     /// Applies the writes of all nodes, and returns the delegations that they get.
     fn turn(log: &mut Memory, nodes: &[Ledger]) -> Vec<usize> {
         nodes.iter().flat_map(Ledger::writes).for_each(|write| log.write(0, write));
-        let news = RowNews { are_all: true, ..log.news(0) };
+        let updates = RowUpdates { are_all: true, ..log.updates(0) };
         let changes = log.rows().map(|(name, value)| (name.to_owned(), Some(value.clone())));
-        let news = RowNews { changes: changes.collect(), ..news };
-        nodes.iter().map(|node| node.take(&news).len()).collect()
+        let updates = RowUpdates { changes: changes.collect(), ..updates };
+        nodes.iter().map(|node| node.take(&updates).len()).collect()
     }
 
     #[test]
@@ -308,7 +308,7 @@ mod tests {
         let (_, first) = nodes[0].attach("c/bot");
         nodes[0].save("c/bot", CallRow::default());
         let update = Update { id: 7, ..Update::default() };
-        assert!(nodes[1].order("c/bot", &update));
+        assert!(nodes[1].request_update("c/bot", &update));
         turn(&mut log, &nodes);
         assert_eq!(*first.borrow(), Some(update.clone()));
         let (row, next) = nodes[2].attach("c/bot");
@@ -334,7 +334,7 @@ mod tests {
         let ledger = Ledger::new(1);
         let fail = || {
             let written: Vec<_> = ledger.writes().into_iter().map(|it| (it.name, false)).collect();
-            ledger.take(&RowNews { written: written.clone(), ..RowNews::default() });
+            ledger.take(&RowUpdates { written: written.clone(), ..RowUpdates::default() });
             written.len()
         };
         ledger.save("c/bot", CallRow::default());
@@ -353,7 +353,7 @@ mod tests {
         nodes[0].save("c/bot", CallRow { status: Status::Completed, ..CallRow::default() });
         for _ in 0..TRIES {
             let written = nodes[0].writes().into_iter().map(|it| (it.name, false)).collect();
-            nodes[0].take(&RowNews { written, ..RowNews::default() });
+            nodes[0].take(&RowUpdates { written, ..RowUpdates::default() });
         }
         for _ in 0..2 {
             assert!(nodes[0].sweep(&[1], |_| false).is_empty());
@@ -362,23 +362,27 @@ mod tests {
         assert!(nodes[0].look(|rows| rows.live.is_empty() && rows.ends.is_empty()));
     }
 
-    /// The news of so many rows of a trunk, whose ids count from 0.
-    fn flood(kind: &Kind, trunk: &str, rows: usize) -> RowNews {
+    /// The updates of so many rows of a trunk, whose ids count from 0.
+    fn flood(kind: &Kind, trunk: &str, rows: usize) -> RowUpdates {
         let value = bytes::Bytes::from_static(br#"{"node":9,"until_ms":0}"#);
         let row = |id| (kind.name(&format!("{id}/{trunk}")), Some(value.clone()));
-        RowNews { changes: (0..rows).map(row).collect(), ..RowNews::default() }
+        RowUpdates { changes: (0..rows).map(row).collect(), ..RowUpdates::default() }
     }
 
     #[test]
     fn a_trunk_that_has_used_its_share_leaves_room_for_the_others() {
         let ledger = Ledger::new(1);
         let delegation = Delegation { node: 2, until_ms: 0, call: None, reply: None };
-        let admits =
-            |key| [ledger.order(key, &Update::default()), ledger.put_delegation(key, &delegation)];
+        let admits = |key| {
+            [
+                ledger.request_update(key, &Update::default()),
+                ledger.put_delegation(key, &delegation),
+            ]
+        };
         ledger.take(&flood(&BOT_UPDATES, "a", 16_000));
         ledger.take(&flood(&BOT_DELEGATIONS, "a", 16_000));
         assert_eq!(["new/a", "0/a", "new/b"].map(admits), [[false; 2], [true; 2], [true; 2]]);
-        ledger.take(&RowNews { are_all: true, ..RowNews::default() });
+        ledger.take(&RowUpdates { are_all: true, ..RowUpdates::default() });
         assert_eq!(admits("new/a"), [true; 2]);
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Deref;
 
-use sbc_table::{Row, RowNews, Table};
+use sbc_table::{Row, RowUpdates, Table};
 
 use super::row::parts_of;
 
@@ -38,9 +38,9 @@ fn trunk_of(key: &str) -> &str {
 
 impl<R: Row> Shared<R> {
     /// Returns each key that has got another value, with its new row.
-    pub(crate) fn take(&mut self, news: &RowNews) -> Vec<(String, Option<R>)> {
+    pub(crate) fn take(&mut self, updates: &RowUpdates) -> Vec<(String, Option<R>)> {
         let mut changed = Vec::new();
-        for (key, former) in self.table.take(news) {
+        for (key, former) in self.table.take(updates) {
             let row = self.table.get(&key);
             let count = self.counts.entry(trunk_of(&key).to_owned()).or_default();
             *count = *count + usize::from(row.is_some()) - usize::from(former.is_some());

@@ -49,7 +49,7 @@ pub(crate) struct Web {
     texts: Semaphore,
     /// One file of a bot at a time asks for the decoders, so speech and other bots wait behind no queue of files.
     decoding: Semaphore,
-    /// The places of the callbacks that are under way.
+    /// The permits of the callbacks that are under way.
     pub(crate) callbacks: Arc<Semaphore>,
 }
 
@@ -59,8 +59,8 @@ struct Reply<'a> {
     /// The Content-Type.
     kind: String,
     body: Vec<u8>,
-    /// The place of a large file.
-    place: Option<SemaphorePermit<'a>>,
+    /// The permit of a large file.
+    permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Web {
@@ -98,11 +98,11 @@ impl Web {
 
     async fn say(&self, utterance: &Utterance, speech: &Speech) -> Result<Vec<u8>, Fault> {
         let speaking = async {
-            let place = self.texts.acquire().await;
+            let permit = self.texts.acquire().await;
             let file = speech.speak(utterance).await;
-            Ok((place, file.map_err(|error| Source::Speech.fault(error))?))
+            Ok((permit, file.map_err(|error| Source::Speech.fault(error))?))
         };
-        let (_place, file) = within(self.timeout, Source::Speech, speaking).await?;
+        let (_permit, file) = within(self.timeout, Source::Speech, speaking).await?;
         decoded(Source::Speech, file, String::new()).await
     }
 
@@ -110,7 +110,7 @@ impl Web {
         let mut request =
             Request { target, fields: Parameters::new(), cookies: Cookies::default() };
         let fetching = self.fetch(Source::Play, &mut request, FILE_BYTES_MAX);
-        let Reply { kind, body, place: _place, .. } =
+        let Reply { kind, body, permit: _permit, .. } =
             within(self.timeout.max(FILE_WITHIN), Source::Play, fetching).await?;
         let _turn = self.decoding.acquire().await;
         decoded(Source::Play, body, kind).await
@@ -145,7 +145,7 @@ impl Web {
             }
             if (200..300).contains(&status) {
                 let kind = header("content-type").unwrap_or_default().to_owned();
-                let mut reply = Reply { url, kind, body: Vec::new(), place: None };
+                let mut reply = Reply { url, kind, body: Vec::new(), permit: None };
                 while let Some(chunk) =
                     response.chunk().await.map_err(|error| failed(error.into()))?
                 {
@@ -166,7 +166,7 @@ impl Web {
         Err(source.fault(SourceError::Redirects))
     }
 
-    /// A body that becomes large waits for a place.
+    /// A body that becomes large waits for a permit.
     async fn append<'a>(
         &'a self,
         reply: &mut Reply<'a>,
@@ -177,8 +177,8 @@ impl Web {
         if bytes > bytes_max {
             return Err(sbc_http::Error::TooLong(bytes_max));
         }
-        if bytes > SMALL_BYTES_MAX && reply.place.is_none() {
-            reply.place = self.large_files.acquire().await.ok();
+        if bytes > SMALL_BYTES_MAX && reply.permit.is_none() {
+            reply.permit = self.large_files.acquire().await.ok();
         }
         reply.body.extend_from_slice(chunk);
         Ok(())

@@ -1,12 +1,12 @@
 //! A `<Dial>` whose script goes on. A transfer would take the call from the gateway, and so from its script
-//! and its streams. The target therefore gets a second session, like a briefing, and the two pass their audio to each
-//! other in their notes.
+//! and its streams. The target therefore gets a second session, like a consultation call, and the two pass their
+//! audio to each other in their notes.
 
 use std::time::Duration;
 
 use media_dsp::DtmfEvent;
 
-use super::briefing::{Note, Word};
+use super::consultation::{Note, Word};
 use super::playout::Cue;
 use super::{Output, Session, voice};
 

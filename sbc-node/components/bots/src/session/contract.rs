@@ -8,7 +8,7 @@ use media_dsp::Sound;
 use sbc_bot_types::{BotReport, BotSettings, NotCalled};
 use sbc_sip::sip::Message;
 
-use super::briefing::{Brief, Note};
+use super::consultation::{ConsultationRequest, Note};
 use super::playout::Budget;
 use crate::bot::{ConnectError, Handshake};
 use crate::protocol::Data;
@@ -113,12 +113,12 @@ pub enum Output {
     Relay(usize, SocketAddr),
     /// A packet for the port of the first track.
     Rtp(Vec<u8>),
-    Link(LinkOrder),
-    Script(Box<ScriptOrder>),
+    Link(LinkCommand),
+    Script(Box<ScriptCommand>),
     /// For the CDR of the call in which the core has this tag.
     Report(String, BotReport),
     /// Begins the second session of a warm transfer.
-    Brief(Box<Brief>),
+    Consultation(Box<ConsultationRequest>),
     /// For the other session of that transfer.
     Note(Box<Note>),
     /// An outgoing call has its first response, or has failed before.
@@ -126,7 +126,7 @@ pub enum Output {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum LinkOrder {
+pub enum LinkCommand {
     Connect(Handshake),
     /// Finds out whether the handshake is likely to succeed, and leaves no WebSocket open.
     Probe(Handshake),
@@ -139,7 +139,7 @@ pub enum LinkOrder {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum ScriptOrder {
+pub enum ScriptCommand {
     /// Asks for a document. It replaces a former `Fetch` or `Load`, as `Load` does.
     Fetch(Request),
     Load(Clip),
@@ -151,7 +151,7 @@ pub enum ScriptOrder {
     /// The row is no longer this node's.
     Leave,
     /// For the stream of `<Start>` with this number.
-    Link(u32, LinkOrder),
+    Link(u32, LinkCommand),
 }
 
 pub enum ScriptEvent {

@@ -5,11 +5,11 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::audio::FRAME;
-use super::briefing::Briefing;
+use super::consultation::Consultation;
 use super::playout::{Cue, MARK_BYTES_MAX};
 use super::report::milliseconds;
-use super::{BotState, CallState, LinkOrder, Output, Session, voice};
-use crate::protocol::{Data, Messages, Mistake, Order, Role, Transfer};
+use super::{BotState, CallState, LinkCommand, Output, Session, voice};
+use crate::protocol::{BotCommand, Data, Messages, Mistake, Role, Transfer};
 use crate::stats::count;
 
 /// 1.5 s, which leaves room in the link's outbox.
@@ -19,10 +19,10 @@ impl Session {
     pub(super) fn read(&mut self, now: Instant, data: Data) {
         let BotState::Open { messages, .. } = &self.bot else { return };
         match messages.read(data) {
-            Ok(order) => {
-                // A bot that gives orders has taken its call.
+            Ok(command) => {
+                // A bot that gives commands has taken its call.
                 self.accept(now);
-                self.obey(now, order);
+                self.obey(now, command);
             }
             Err(mistake) => self.ignore(mistake),
         }
@@ -47,34 +47,34 @@ impl Session {
         has_room
     }
 
-    fn obey(&mut self, now: Instant, order: Order) {
-        let has_room = match order {
-            Order::Audio(audio) => self.take_audio(now, &audio),
-            Order::Mark(name) if name.len() > MARK_BYTES_MAX => {
+    fn obey(&mut self, now: Instant, command: BotCommand) {
+        let has_room = match command {
+            BotCommand::Audio(audio) => self.take_audio(now, &audio),
+            BotCommand::Mark(name) if name.len() > MARK_BYTES_MAX => {
                 return self.ignore("its mark exceeds 1 KiB");
             }
-            Order::Mark(name) => self.playout.add_cue(Cue::Mark(name)),
-            Order::Clear => {
+            BotCommand::Mark(name) => self.playout.add_cue(Cue::Mark(name)),
+            BotCommand::Clear => {
                 self.playout.clear();
                 self.tell(|messages| messages.cleared());
                 true
             }
-            Order::Transfer(transfer) => match transfer.and_then(Transfer::checked) {
+            BotCommand::Transfer(transfer) => match transfer.and_then(Transfer::checked) {
                 Ok(transfer) => self.playout.add_cue(Cue::Transfer(Box::new(transfer))),
                 Err(mistake) => {
                     self.ignore(mistake);
                     return self.report_transfer(400);
                 }
             },
-            Order::Cancel => {
+            BotCommand::Cancel => {
                 (0..self.playout.drop_transfers()).for_each(|_| self.report_transfer(487));
                 return self.cancel_transfer(now);
             }
-            Order::Accept if self.briefing.is_none() => {
+            BotCommand::Accept if self.consultation.is_none() => {
                 return self.ignore("only a briefing accepts");
             }
-            Order::Accept => self.playout.add_cue(Cue::Accept),
-            Order::Keys(keys) => match voice::keys(&keys) {
+            BotCommand::Accept => self.playout.add_cue(Cue::Accept),
+            BotCommand::Keys(keys) => match voice::keys(&keys) {
                 Some(keys) => self.playout.add_cue(Cue::Keys(keys)),
                 None => return self.ignore("keys are up to 64 of 0 to 9, *, #, A to D, w and W"),
             },
@@ -94,14 +94,14 @@ impl Session {
                 Cue::Mark(name) => self.tell(|messages| Some(messages.mark(&name))),
                 Cue::Keys(keys) => self.voice.press(keys),
                 Cue::Transfer(transfer) => self.transfer(now, *transfer),
-                Cue::Accept => self.briefing.iter_mut().for_each(Briefing::accept),
+                Cue::Accept => self.consultation.iter_mut().for_each(Consultation::accept),
             }
         }
     }
 
     /// Sends the audio and the digits of each track. Without an open WebSocket they are dropped, except for the
     /// first words before a new stream: a callee says hello while its bot connects.
-    pub(super) fn pass_on_hearing(&mut self, now: Instant) {
+    pub(super) fn drain_jitter_buffers(&mut self, now: Instant) {
         let (wanted, is_waiting) = (self.tracks().indexes(), self.is_waiting());
         let is_opening = matches!(self.bot, BotState::Connecting | BotState::Waiting { .. });
         let CallState::Up(tracks) = &mut self.call else { return };
@@ -113,9 +113,9 @@ impl Session {
             | BotState::Ended(_)
             | BotState::Gone { .. } => None,
         };
-        for (track, hearing) in tracks.iter_mut().enumerate() {
-            self.reporter.add_dropped(hearing.tick(now));
-            while let Some(mut frame) = hearing.next_frame() {
+        for (track, jitter_buffer) in tracks.iter_mut().enumerate() {
+            self.reporter.add_dropped(jitter_buffer.tick(now));
+            while let Some(mut frame) = jitter_buffer.next_frame() {
                 if let Some(by) = self.answerer.as_mut().and_then(|it| it.hear(&frame)) {
                     self.reporter.current.answered_by = Some(by);
                 }
@@ -130,7 +130,7 @@ impl Session {
                 match &mut messages {
                     Some(messages) if wanted.contains(&track) => {
                         let audio = messages.media(track, frame);
-                        self.out.push_back(Output::Link(LinkOrder::Audio(audio)));
+                        self.out.push_back(Output::Link(LinkCommand::Audio(audio)));
                     }
                     None if self.is_resumed => self.reporter.add_dropped(FRAME),
                     None if is_opening && self.role == Role::Party => {
@@ -143,16 +143,16 @@ impl Session {
                     Some(_) | None => {}
                 }
             }
-            while let Some(event) = hearing.next_dtmf() {
+            while let Some(event) = jitter_buffer.next_dtmf() {
                 self.out.extend(self.bridge.as_ref().and_then(|bridge| bridge.dtmf(event)));
                 if let Some(script) = &mut self.script {
                     script.hear_key(event);
                 }
-                if let Some(briefing) = &mut self.briefing {
-                    briefing.hear_key(event);
+                if let Some(consultation) = &mut self.consultation {
+                    consultation.hear_key(event);
                 }
                 let dtmf = messages.as_mut().and_then(|messages| messages.dtmf(event));
-                self.out.extend(dtmf.map(LinkOrder::Text).map(Output::Link));
+                self.out.extend(dtmf.map(LinkCommand::Text).map(Output::Link));
             }
         }
     }
@@ -169,7 +169,7 @@ impl Session {
 
     pub(super) fn tell(&mut self, write: impl FnOnce(&mut dyn Messages) -> Option<String>) {
         if let BotState::Open { messages, .. } = &mut self.bot {
-            self.out.extend(write(messages.as_mut()).map(LinkOrder::Text).map(Output::Link));
+            self.out.extend(write(messages.as_mut()).map(LinkCommand::Text).map(Output::Link));
         }
     }
 

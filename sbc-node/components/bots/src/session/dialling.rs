@@ -8,8 +8,8 @@ use sbc_sip::sip::{Message, Method, StartLine};
 
 use super::dialog::{Dialog, REPEAT_FOR};
 use super::offer::Media;
-use super::placeholders::Place;
-use super::{CallState, LinkOrder, NewCall, Output, Session, Setup, invite};
+use super::placeholders::TextContext;
+use super::{CallState, LinkCommand, NewCall, Output, Session, Setup, invite};
 use crate::protocol::Role;
 
 /// The core may forget a call without a response, when its node leaves the cluster.
@@ -45,9 +45,10 @@ impl Session {
         session.awaits_begin = true;
         session.detect_if_configured();
         if !session.dial_by_script(now) {
-            let url = session.fill_in(&session.setup.settings.url, Place::Url);
-            session
-                .order(LinkOrder::Probe(session.handshake(&url, session.setup.settings.timeout)));
+            let url = session.fill_in(&session.setup.settings.url, TextContext::Url);
+            session.send_command(LinkCommand::Probe(
+                session.handshake(&url, session.setup.settings.timeout),
+            ));
         }
         Ok(session)
     }
@@ -85,8 +86,8 @@ impl Session {
         if status >= 200 || matches!(state, Dialling::Calling { .. }) {
             self.request = None;
         }
-        if let Some(briefing) = &mut self.briefing {
-            briefing.follow_response(status);
+        if let Some(consultation) = &mut self.consultation {
+            consultation.follow_response(status);
         }
         match status {
             ..200 => self.tell_begin(Ok(())),

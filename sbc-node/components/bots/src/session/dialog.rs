@@ -13,7 +13,7 @@ use sbc_bot_types::{BotSettings, NotCalled, OutgoingCall, Parameters};
 use sbc_sip::sip::value::FromValue as _;
 use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef};
 
-use super::briefing::Errand;
+use super::consultation::WarmTransferId;
 use super::invite::{headers, numbers, with_numbers};
 use super::{Refusal, Setup};
 use crate::sbc::NewCall;
@@ -44,8 +44,8 @@ impl Caller {
 
 pub(super) struct Dialog {
     pub(super) parameters: Parameters,
-    /// Set for a briefing. The Contact holds it too.
-    pub(super) errand: Option<Errand>,
+    /// Set for a consultation call. The Contact holds it too.
+    pub(super) transfer_id: Option<WarmTransferId>,
     peer: SocketAddr,
     contact: String,
     call_id: String,
@@ -72,11 +72,11 @@ impl Dialog {
                 (parameters(invite, settings), format!("{};tag={tag}", header(HeaderName::To)?))
             }
         };
-        let errand = invite.to_tag().and_then(|_| errand(invite));
+        let transfer_id = invite.to_tag().and_then(|_| transfer_id(invite));
         Ok(Dialog {
-            contact: contact(peer, call, &parameters, errand.as_ref()),
+            contact: contact(peer, call, &parameters, transfer_id.as_ref()),
             parameters,
-            errand,
+            transfer_id,
             peer,
             call_id: header(HeaderName::CallId)?.to_owned(),
             tag,
@@ -103,7 +103,7 @@ impl Dialog {
         Ok(Dialog {
             contact: contact(peer, &new.id, &parameters, None),
             parameters,
-            errand: None,
+            transfer_id: None,
             peer,
             call_id: new.call_id.clone(),
             tag: format!("{tag:x}"),
@@ -115,15 +115,21 @@ impl Dialog {
         })
     }
 
-    /// Makes an outgoing call the briefing of a [target](is_target).
-    pub(super) fn brief(&mut self, call: &str, to: &str, name: &str, errand: &Errand) {
+    /// Makes an outgoing call the consultation call of a [target](is_target).
+    pub(super) fn start_consultation(
+        &mut self,
+        call: &str,
+        to: &str,
+        name: &str,
+        transfer_id: &WarmTransferId,
+    ) {
         if !name.is_empty() {
             self.local = format!("{name} {}", self.local);
         }
         self.target = self.uri_of(to);
         self.remote = format!("<{}>", self.target);
-        self.contact = contact(self.peer, call, &self.parameters, Some(errand));
-        self.errand = Some(errand.clone());
+        self.contact = contact(self.peer, call, &self.parameters, Some(transfer_id));
+        self.transfer_id = Some(transfer_id.clone());
     }
 
     /// The name by which the gateway finds this call.
@@ -336,13 +342,13 @@ fn contact(
     peer: SocketAddr,
     call: &str,
     parameters: &Parameters,
-    errand: Option<&Errand>,
+    transfer_id: Option<&WarmTransferId>,
 ) -> String {
-    let errand = errand.map(|Errand { caller, number, is_bridge }| {
+    let transfer_id = transfer_id.map(|WarmTransferId { caller, number, is_bridge }| {
         format!(";for={caller}.{number}{}", if *is_bridge { ";bridge=1" } else { "" })
     });
     let packed = BASE64URL_NOPAD.encode(&pack(parameters));
-    format!("<sip:bot@{peer};call={call};p={packed}{}>", errand.unwrap_or_default())
+    format!("<sip:bot@{peer};call={call};p={packed}{}>", transfer_id.unwrap_or_default())
 }
 
 /// The id of the call in which the dialog of a re-INVITE has begun. Earlier releases did not store it.
@@ -351,10 +357,10 @@ pub(crate) fn first_call(invite: &Message) -> Option<&str> {
     invite.request_uri().ok()?.params().get("call")
 }
 
-fn errand(invite: &Message) -> Option<Errand> {
+fn transfer_id(invite: &Message) -> Option<WarmTransferId> {
     let (caller, number) = invite.request_uri().ok()?.params().get("for")?.rsplit_once('.')?;
     let is_bridge = invite.request_uri().ok()?.params().get("bridge").is_some();
-    Some(Errand { caller: caller.to_owned(), number: number.parse().ok()?, is_bridge })
+    Some(WarmTransferId { caller: caller.to_owned(), number: number.parse().ok()?, is_bridge })
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

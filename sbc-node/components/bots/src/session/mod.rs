@@ -13,14 +13,14 @@
 mod answerer;
 mod audio;
 mod bridge;
-mod briefing;
+mod consultation;
 mod contract;
 mod conversation;
 mod dialling;
 mod dialog;
 mod digits;
-mod hearing;
 mod invite;
+mod jitter_buffer;
 mod music;
 mod offer;
 mod pacing;
@@ -46,19 +46,20 @@ use sbc_sip::sip::Message;
 use self::answerer::Answerer;
 use self::audio::{FRAME, Format};
 use self::bridge::Bridge;
-use self::briefing::Briefing;
-pub use self::briefing::{Brief, Note};
+use self::consultation::Consultation;
+pub use self::consultation::{ConsultationRequest, Note};
 pub use self::contract::{
-    CloseCode, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, ScriptEvent, ScriptOrder, Setup,
+    CloseCode, Input, LinkCommand, LinkEvent, Loss, Output, Refusal, ScriptCommand, ScriptEvent,
+    Setup,
 };
 use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
 pub(crate) use self::dialog::{check_call, first_call};
-use self::hearing::Hearing;
 pub(crate) use self::invite::role;
+use self::jitter_buffer::JitterBuffer;
 pub(crate) use self::music::prepare_sounds;
 use self::offer::Media;
-use self::placeholders::Place;
+use self::placeholders::TextContext;
 pub(crate) use self::playout::Budget;
 use self::playout::Playout;
 use self::report::Reporter;
@@ -84,7 +85,7 @@ enum CallState {
     /// Audio begins with the ACK, so that the caller hears the whole greeting.
     Answered,
     /// With the state of each track.
-    Up(Vec<Hearing>),
+    Up(Vec<JitterBuffer>),
     /// Our BYE has no response yet.
     Ending,
     Over,
@@ -136,7 +137,7 @@ pub struct Session {
     request: Option<Repeated>,
     transfers: Transfers,
     /// Set in the second session of a warm transfer.
-    briefing: Option<Briefing>,
+    consultation: Option<Consultation>,
     /// Set in both sessions of a bridged `<Dial>`, from its answer on.
     bridge: Option<Bridge>,
     answerer: Option<Box<Answerer>>,
@@ -179,7 +180,8 @@ impl Session {
         if invite.to_tag().is_some() {
             // The caller is connected already, and a failure is a loss like any other.
             session.is_resumed = true;
-            session.briefing = session.dialog.errand.clone().map(|it| Briefing::resumed(now, it));
+            session.consultation =
+                session.dialog.transfer_id.clone().map(|it| Consultation::resumed(now, it));
             session.accept(now);
         } else {
             session.respond_to_invite(invite, 100);
@@ -192,14 +194,14 @@ impl Session {
     /// The first step of an incoming call, of an outgoing one at its answer, and after a takeover.
     fn begin(&mut self, now: Instant) {
         // Its stream comes with a note.
-        if self.briefing.is_some() {
+        if self.consultation.is_some() {
             return;
         }
         self.connects_since = now;
         if self.begin_script(now) {
             return;
         }
-        let url = self.fill_in(&self.setup.settings.url, Place::Url);
+        let url = self.fill_in(&self.setup.settings.url, TextContext::Url);
         self.open_stream(now, StreamPlan { url, parameters: Parameters::new() });
     }
 
@@ -218,7 +220,7 @@ impl Session {
         let is_lost = end == StreamEnd::Lost;
         self.end_call(is_lost);
         if let (true, Role::Party, Some(to)) =
-            (is_lost && self.briefing.is_none(), self.role, self.setup.settings.on_loss.clone())
+            (is_lost && self.consultation.is_none(), self.role, self.setup.settings.on_loss.clone())
         {
             self.refer(now, &Transfer { to: to.to_string(), ..Transfer::default() });
         }
@@ -251,7 +253,7 @@ impl Session {
             ok: None,
             request: None,
             transfers: Transfers::default(),
-            briefing: None,
+            consultation: None,
             bridge: None,
             answerer: None,
             plan: StreamPlan::default(),
@@ -293,14 +295,14 @@ impl Session {
             }
             (Input::Tick, _) => self.tick(now),
             (Input::Left, _) => {
-                self.order(LinkOrder::Close(CloseCode::Restart));
+                self.send_command(LinkCommand::Close(CloseCode::Restart));
                 self.leave_script();
                 self.call = CallState::Over;
                 // It goes on elsewhere, and has not failed.
-                self.briefing = None;
+                self.consultation = None;
             }
         }
-        self.lead_briefing(now);
+        self.lead_consultation(now);
         self.follow_script(now);
     }
 
@@ -313,8 +315,8 @@ impl Session {
         (!matches!(self.call, CallState::Over)).then_some(self.frame_at)
     }
 
-    fn order(&mut self, order: LinkOrder) {
-        self.out.push_back(Output::Link(order));
+    fn send_command(&mut self, command: LinkCommand) {
+        self.out.push_back(Output::Link(command));
     }
 
     fn tick(&mut self, now: Instant) {
@@ -326,7 +328,7 @@ impl Session {
             self.play_frame(now);
             self.frame_at += FRAME;
         }
-        self.pass_on_hearing(now);
+        self.drain_jitter_buffers(now);
         self.report_hold();
         self.report_answerer();
         self.watch_transfer(now);

@@ -4,23 +4,25 @@ use std::fmt::Write as _;
 
 use super::Session;
 
-/// The place of a text, which decides how a caller's number is written into it.
+/// The context of a text, which decides how a caller's number is written into it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum TextContext {
     Url,
     Header,
     Parameter,
 }
 
-impl Place {
+impl TextContext {
     fn append(self, value: &str, out: &mut String) {
-        if self == Place::Parameter {
+        if self == TextContext::Parameter {
             return out.push_str(value);
         }
         for byte in value.bytes() {
             let is_plain = match self {
-                Place::Url => byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'),
-                Place::Header | Place::Parameter => byte.is_ascii_graphic() && byte != b'%',
+                TextContext::Url => byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'),
+                TextContext::Header | TextContext::Parameter => {
+                    byte.is_ascii_graphic() && byte != b'%'
+                }
             };
             if is_plain {
                 out.push(char::from(byte));
@@ -33,7 +35,7 @@ impl Place {
 
 impl Session {
     /// Replaces `{call}`, `{trunk}`, `{from}` and `{to}`. Other braces stay, since a value may be JSON.
-    pub(super) fn fill_in(&self, template: &str, place: Place) -> String {
+    pub(super) fn fill_in(&self, template: &str, context: TextContext) -> String {
         let number = |name: &str| self.dialog.parameters.get(name).map_or("", String::as_str);
         let call = self.setup.settings.call_sid(&self.setup.call);
         let facts = [
@@ -47,7 +49,7 @@ impl Session {
         for part in parts {
             match facts.iter().find_map(|(name, value)| Some((value, part.strip_prefix(name)?))) {
                 Some((value, rest)) => {
-                    place.append(value, &mut text);
+                    context.append(value, &mut text);
                     text.push_str(rest);
                 }
                 None => text.extend(["{", part]),

@@ -1,4 +1,4 @@
-//! The queue of a bot's audio, with the orders that wait for the audio before them. Bots send in pieces of any
+//! The queue of a bot's audio, with the commands that wait for the audio before them. Bots send in pieces of any
 //! length, and most faster than real time. `pacing.rs` serves the others.
 
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ impl Budget {
     }
 }
 
-/// An order that is carried out once the audio before it has been played.
+/// A command that is carried out once the audio before it has been played.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Cue {
     Mark(String),

@@ -36,8 +36,8 @@ impl Reporter {
         }
         let is_dropping = self.dropped_at.is_some_and(|at| now < at + DROPS_SETTLE);
         if let Some((sent, at)) = self.sent {
-            let has_news = BotReport { dropped_ms: sent.dropped_ms, ..self.current } != sent;
-            if !has_news && (self.current == sent || (is_dropping && now < at + DROPS_EVERY)) {
+            let has_updates = BotReport { dropped_ms: sent.dropped_ms, ..self.current } != sent;
+            if !has_updates && (self.current == sent || (is_dropping && now < at + DROPS_EVERY)) {
                 return None;
             }
         }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use sbc_sip::sip::{HeaderName, Message, Method, dtmf_relay};
 
 use super::dialog::Repeated;
-use super::hearing::Hearing;
 use super::invite::sdp;
+use super::jitter_buffer::JitterBuffer;
 use super::offer::Media;
 use super::{CallState, Output, Session};
 
@@ -88,7 +88,8 @@ impl Session {
     }
 
     pub(super) fn go_up(&mut self, now: Instant) {
-        let tracks = self.role.tracks().iter().map(|_| Hearing::new(now, self.format, self.role));
+        let tracks =
+            self.role.tracks().iter().map(|_| JitterBuffer::new(now, self.format, self.role));
         self.call = CallState::Up(tracks.collect());
     }
 

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use sbc_bot_types::{NotCalled, Parameters, Tracks};
 
 use super::audio::FRAME;
-use super::placeholders::Place;
+use super::placeholders::TextContext;
 use super::report::milliseconds;
 use super::retries::Retries;
-use super::{BotState, CallState, CloseCode, LinkEvent, LinkOrder, Loss, Output, Session};
+use super::{BotState, CallState, CloseCode, LinkCommand, LinkEvent, Loss, Output, Session};
 use crate::bot::Handshake;
 use crate::protocol::{self, Messages, Names, Role};
 use crate::stats::count;
@@ -54,14 +54,14 @@ impl Session {
         let mut headers = Parameters::new();
         headers.insert("X-Call-Sid".to_owned(), settings.call_sid(&self.setup.call));
         for (name, value) in &settings.headers {
-            headers.insert(name.clone(), self.fill_in(value, Place::Header));
+            headers.insert(name.clone(), self.fill_in(value, TextContext::Header));
         }
         Handshake { url: url.to_owned(), headers, within }
     }
 
     fn connect(&mut self, within: Duration) {
         self.bot = BotState::Connecting;
-        self.order(LinkOrder::Connect(self.handshake(&self.plan.url, within)));
+        self.send_command(LinkCommand::Connect(self.handshake(&self.plan.url, within)));
     }
 
     pub(super) fn follow_link(&mut self, now: Instant, event: LinkEvent) {
@@ -114,7 +114,7 @@ impl Session {
     fn parameters(&self, own: &Parameters, is_resumed: bool) -> Parameters {
         let mut all = Parameters::new();
         for (name, value) in &self.setup.settings.parameters {
-            all.insert(name.clone(), self.fill_in(value, Place::Parameter));
+            all.insert(name.clone(), self.fill_in(value, TextContext::Parameter));
         }
         all.extend(self.dialog.parameters.clone());
         all.extend(own.clone());
@@ -139,14 +139,14 @@ impl Session {
         tracks: Tracks,
         parameters: &Parameters,
         attempt: Option<usize>,
-    ) -> (Box<dyn Messages>, Vec<LinkOrder>) {
+    ) -> (Box<dyn Messages>, Vec<LinkCommand>) {
         let settings = &self.setup.settings;
         let names = Names::new(settings, &self.setup.call);
         let parameters = self.parameters(parameters, attempt.is_some());
         let mut messages = protocol::messages(settings, self.stream_id(connection), tracks);
         let connected = messages.connected();
         let start = messages.start(&names, &parameters, attempt.unwrap_or(0));
-        (messages, connected.into_iter().chain([start]).map(LinkOrder::Text).collect())
+        (messages, connected.into_iter().chain([start]).map(LinkCommand::Text).collect())
     }
 
     fn open(&mut self, now: Instant) {
@@ -161,7 +161,7 @@ impl Session {
             self.first_messages(self.connections, self.tracks(), &self.plan.parameters, attempt);
         self.out.extend(first.into_iter().map(Output::Link));
         let words = self.first_words.drain(..).map(|frame| messages.media(0, frame));
-        self.out.extend(words.map(LinkOrder::Audio).map(Output::Link));
+        self.out.extend(words.map(LinkCommand::Audio).map(Output::Link));
         self.started.get_or_insert(now);
         self.bot = BotState::Open {
             messages,
@@ -172,7 +172,7 @@ impl Session {
         };
         self.retell_transfer();
         if let CallState::Up(tracks) = &mut self.call {
-            tracks.iter_mut().for_each(|hearing| hearing.restart(now));
+            tracks.iter_mut().for_each(|jitter_buffer| jitter_buffer.restart(now));
         }
         // A listener's wait would cut the call's first words. If it closes, the next recorder takes over.
         if self.role == Role::Listener {
@@ -184,9 +184,9 @@ impl Session {
     pub(super) fn stop_bot(&mut self) {
         if let BotState::Open { messages, .. } = &mut self.bot {
             let names = Names::new(&self.setup.settings, &self.setup.call);
-            self.out.extend(messages.stop(&names).map(LinkOrder::Text).map(Output::Link));
+            self.out.extend(messages.stop(&names).map(LinkCommand::Text).map(Output::Link));
         }
-        self.order(LinkOrder::Close(CloseCode::Normal));
+        self.send_command(LinkCommand::Close(CloseCode::Normal));
         self.bot = BotState::Idle;
         self.is_resumed = false;
     }
@@ -194,7 +194,7 @@ impl Session {
     /// The WebSocket has ended; without a `loss`, by a normal close.
     fn follow_close(&mut self, now: Instant, loss: Option<Loss>) {
         let code = loss.map_or(CloseCode::Normal as u16, Loss::close_code);
-        self.order(LinkOrder::Close(match loss {
+        self.send_command(LinkCommand::Close(match loss {
             None => CloseCode::Normal,
             Some(Loss::TooLarge) => CloseCode::TooLarge,
             Some(_) => CloseCode::Error,
@@ -261,7 +261,7 @@ impl Session {
                 *ping_at = now + PING_EVERY;
                 match std::mem::replace(awaits_pong, true) {
                     true => self.follow_close(now, Some(Loss::Silent)),
-                    false => self.order(LinkOrder::Ping),
+                    false => self.send_command(LinkCommand::Ping),
                 }
             }
             BotState::Idle

@@ -1,4 +1,4 @@
-//! The transfers of a call's caller, by REFER. A warm one first has a second session, which `briefing.rs`
+//! The transfers of a call's caller, by REFER. A warm one first has a second session, which `consultation.rs`
 //! describes, and then joins the two calls by a REFER with Replaces (RFC 5589 §7.3).
 //!
 //! ```text
@@ -6,7 +6,7 @@
 //!   └─▶ Waiting ─ the person accepts, REFER ─▶ Joining ───────────▶
 //! ```
 //!
-//! Each failure leads back to `Idle`. After a takeover, a note of the briefing leads to `Waiting`.
+//! Each failure leads back to `Idle`. After a takeover, a note of the consultation call leads to `Waiting`.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use sbc_bot_types::Parameters;
 use serde_json::json;
 
 use super::bridge::Bridge;
-use super::briefing::{Brief, Errand, Note, Stage, Word};
+use super::consultation::{ConsultationRequest, Note, Stage, WarmTransferId, Word};
 use super::dialog::{Caller, is_context, is_target};
 use super::music::{self, Music};
 use super::{BotState, CallState, Output, Session};
@@ -24,7 +24,7 @@ use crate::protocol::{Mistake, Transfer};
 const TRANSFERS_MAX: u32 = 32;
 const JOINS_MAX: u8 = 20;
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// A briefing that sends no note for this time has gone to another node.
+/// A consultation call that sends no note for this time has gone to another node.
 const NOTE_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct Transfers {
     pub(super) last_failure: Option<u16>,
     /// Whether the target of the last transfer has rung.
     pub(super) has_rung: bool,
-    /// The party that a bridged `<Dial>` presents. Without one it presents the bot, as a briefing does.
+    /// The party that a bridged `<Dial>` presents. Without one it presents the bot, as a consultation call does.
     pub(super) caller: Option<Caller>,
     /// For a connection that resumes the stream: the state of the transfer, or a failure that none has heard.
     progress: Option<&'static str>,
@@ -69,7 +69,7 @@ enum End {
 
 #[derive(Clone, Copy)]
 struct Wait {
-    /// See [`Errand::number`].
+    /// See [`WarmTransferId::number`].
     number: u64,
     stage: Stage,
     heard: Instant,
@@ -86,7 +86,7 @@ impl Transfer {
         if self.timeout.is_some_and(|timeout| timeout.is_zero() || timeout > TIMEOUT_MAX) {
             return Err("the timeout of a transfer is 1 to 600 seconds");
         }
-        if self.briefing.as_ref().is_some_and(|texts| !super::dialog::fits(texts)) {
+        if self.consultation.as_ref().is_some_and(|texts| !super::dialog::fits(texts)) {
             return Err("the briefing of a transfer exceeds 1 KiB");
         }
         Ok(self)
@@ -101,13 +101,13 @@ impl Session {
             || self.is_accepted()
     }
 
-    /// Whether the caller waits for a person who is called or briefed.
+    /// Whether the caller waits for a person who is called or consulted.
     pub(super) fn is_waiting(&self) -> bool {
         matches!(self.transfers.state, State::Waiting(_) | State::Joining(..))
     }
 
     pub(super) fn transfer(&mut self, now: Instant, transfer: Transfer) {
-        if self.briefing.is_some() || self.transfers.count >= TRANSFERS_MAX {
+        if self.consultation.is_some() || self.transfers.count >= TRANSFERS_MAX {
             self.transfers.last_failure = Some(403);
             return self.report_transfer(403);
         }
@@ -123,7 +123,7 @@ impl Session {
         self.transfers.count += 1;
         self.transfers.last_failure = None;
         self.transfers.has_rung = false;
-        if transfer.briefing.is_none() && !transfer.is_bridge {
+        if transfer.consultation.is_none() && !transfer.is_bridge {
             return self.refer(now, &transfer);
         }
         let number = self.setup.seed.wrapping_add(self.transfers.count.into());
@@ -140,8 +140,12 @@ impl Session {
                 Caller { number, name: String::new() }
             }
         };
-        self.out.push_back(Output::Brief(Box::new(Brief {
-            errand: Errand { caller: self.dialog.remote_tag.clone(), number, is_bridge },
+        self.out.push_back(Output::Consultation(Box::new(ConsultationRequest {
+            transfer_id: WarmTransferId {
+                caller: self.dialog.remote_tag.clone(),
+                number,
+                is_bridge,
+            },
             dialog: self.dialog.as_target(),
             call: self.moved_to.as_ref().unwrap_or(&self.setup.call).clone(),
             call_sid: self.setup.settings.call_sid(&self.setup.call),
@@ -177,7 +181,7 @@ impl Session {
         }
         match &mut self.transfers.state {
             State::Cold { end: end @ (End::Never | End::At(..)), .. } => *end = End::At(now, 487),
-            // The briefing learns it in reply to its next note.
+            // The consultation call learns it in reply to its next note.
             State::Waiting(_) => self.fail_transfer(487),
             State::Idle | State::Cold { end: End::Asked(_), .. } | State::Joining(..) => {}
         }
@@ -237,8 +241,8 @@ impl Session {
         }
     }
 
-    /// Takes the note of a briefing, and replies to it.
-    pub(super) fn follow_briefing(
+    /// Takes the note of a consultation call, and replies to it.
+    pub(super) fn follow_consultation(
         &mut self,
         now: Instant,
         note: &Note,
@@ -248,7 +252,7 @@ impl Session {
         if !matches!(self.call, CallState::Up(_) | CallState::Answered) {
             return self.reply(note, Word::Dismissed);
         }
-        // Only another node can have begun this briefing.
+        // Only another node can have begun this consultation call.
         if self.transfers.count == 0
             && !self.is_transferring()
             && !matches!(stage, Stage::Failed(_))
@@ -264,17 +268,17 @@ impl Session {
             }
         };
         wait.heard = now;
-        let is_news = std::mem::replace(&mut wait.stage, stage) != stage;
+        let is_new = std::mem::replace(&mut wait.stage, stage) != stage;
         let wait = *wait;
         match stage {
-            // The join itself ends the briefing, so only the core knows its outcome.
+            // The join itself ends the consultation call, so only the core knows its outcome.
             _ if is_joining => {}
             Stage::Failed(status) => return self.fail_transfer(status),
-            Stage::Ringing if is_news => {
+            Stage::Ringing if is_new => {
                 self.transfers.has_rung = true;
                 self.report_progress("ringing");
             }
-            Stage::Talking if is_news => self.report_progress("briefing"),
+            Stage::Talking if is_new => self.report_progress("briefing"),
             Stage::Bridged => {
                 self.voice.music = None;
                 self.bridge = Some(Bridge::to_sender_of(note));

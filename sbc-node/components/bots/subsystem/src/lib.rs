@@ -3,8 +3,8 @@
 //!
 //! This is a crate of its own, so that a change of the core does not rebuild the gateway.
 
-mod heirs;
 mod rows;
+mod successors;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Once, OnceLock};
@@ -23,7 +23,7 @@ use sbc_bots::{Bot, Gateway, Ledger, NewCall, Path, Sbc, Speech};
 use sbc_cluster::Handle;
 use sbc_config::{Config, SpeechConfig, SpeechEngine};
 use sbc_contract::net::{Flow, INTERNAL, WAITING_ROOM};
-use sbc_contract::{ComponentOrder, Event, Input, InternalCall, WatchReport};
+use sbc_contract::{ComponentCommand, Event, Input, InternalCall, WatchReport};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
@@ -32,7 +32,7 @@ use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use tokio::runtime::Runtime;
 
-use self::heirs::Heirs;
+use self::successors::Successors;
 
 struct Bots {
     shards: Arc<Shards>,
@@ -64,7 +64,7 @@ impl Bots {
     fn follow_rows(&self, gateway: &Arc<Gateway>) {
         let mut feed = Feed::new(self.cluster.clone(), Ledger::KINDS);
         // A takeover may need its row before the task runs.
-        gateway.take_rows(&feed.news());
+        gateway.take_rows(&feed.updates());
         let task = rows::follow(Arc::clone(gateway), feed);
         gateway.runtime().spawn(supervised("rows of bots", task));
     }
@@ -185,8 +185,8 @@ impl Sbc for ToShards {
     fn report(&self, path: Path, tag: String, report: BotReport) {
         if let Some(shard) = self.shards.handles.get(path.shard) {
             // With a full queue the CDR has an earlier report.
-            let order = Box::new(ComponentOrder::Bot(tag.into(), report));
-            let _ = shard.command(Command::Input(Input::Order(order)));
+            let command = Box::new(ComponentCommand::Bot(tag.into(), report));
+            let _ = shard.command(Command::Input(Input::Component(command)));
         }
     }
 
@@ -200,12 +200,12 @@ impl Sbc for ToShards {
     }
 
     fn new_call_beside(&self, path: Path, call: &str) -> BoxFuture<'_, Option<NewCall>> {
-        let heirs = call.parse().ok().map(|call| Heirs::new(self.cluster.as_ref(), call));
+        let successors = call.parse().ok().map(|call| Successors::new(self.cluster.as_ref(), call));
         Box::pin(async move {
             let shard = u32::try_from(path.shard).ok()?;
-            let heirs = heirs?;
+            let successors = successors?;
             let named = self.shards.ask_any(move |core, _, _| {
-                heirs.closest(|| core.name_internal_call_at(shard), |call| call.id)
+                successors.closest(|| core.name_internal_call_at(shard), |call| call.id)
             });
             let named = named.await;
             let InternalCall { call_id, id, .. } = named??;
@@ -214,6 +214,6 @@ impl Sbc for ToShards {
     }
 
     fn watch(&self, path: Path, tag: Arc<str>) -> BoxFuture<'_, ()> {
-        Box::pin(self.shards.order(path.shard, ComponentOrder::WatchDialog(tag)))
+        Box::pin(self.shards.send_command(path.shard, ComponentCommand::WatchDialog(tag)))
     }
 }

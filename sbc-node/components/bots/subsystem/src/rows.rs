@@ -16,11 +16,11 @@ pub(crate) async fn follow(gateway: Arc<Gateway>, mut feed: Feed) {
     let mut sweeps = interval(SWEEP_EVERY);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        gateway.take_rows(&feed.news());
+        gateway.take_rows(&feed.updates());
         for write in gateway.ledger().writes() {
             feed.write(write);
         }
-        let news = async {
+        let updates = async {
             // Every entry of the log ends the wait.
             sleep(TURN).await;
             feed.changed().await;
@@ -29,7 +29,7 @@ pub(crate) async fn follow(gateway: Arc<Gateway>, mut feed: Feed) {
             biased;
             _ = sweeps.tick() => true,
             () = gateway.ledger().has_writes() => false,
-            () = news => false,
+            () = updates => false,
         };
         if is_sweep_due && feed.has_lease() {
             gateway

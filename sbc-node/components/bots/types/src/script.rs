@@ -97,7 +97,7 @@ impl Phrase {
     pub fn new(text: &str) -> Phrase {
         let mut bytes = [b' '; 64];
         let printable = text.bytes().filter(|byte| matches!(byte, b' '..=b'~'));
-        bytes.iter_mut().zip(printable).for_each(|(place, byte)| *place = byte);
+        bytes.iter_mut().zip(printable).for_each(|(slot, byte)| *slot = byte);
         Phrase(bytes)
     }
 

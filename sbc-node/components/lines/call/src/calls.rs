@@ -105,7 +105,7 @@ impl CallLines {
             let Some(line) = line_of(cx.config(), user.aor()) else { continue };
             let used = LineUse {
                 line: line.name.into(),
-                keys: line.keys,
+                appearance_count: line.appearance_count,
                 holder: ringing(call.id()),
                 state: Some(AppearanceState::Alerting),
                 party: None,
@@ -136,7 +136,7 @@ impl CallLines {
         let presence = cx.presence()?;
         let mut used = LineUse {
             line: line.name.into(),
-            keys: line.keys,
+            appearance_count: line.appearance_count,
             holder: holder_of(presence, leg),
             state: Some(AppearanceState::Progressing),
             party: None,

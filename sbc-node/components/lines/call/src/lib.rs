@@ -25,13 +25,13 @@ use sbc_b2bua::service::{
     CallKey, CallService, Command, FindCall, IncomingInvite, Progress, Rejection, ServedCall,
     ServedLeg, ServiceContext, ShardCommand, SubscriptionStep,
 };
-use sbc_contract::consult::{Question, Reply};
+use sbc_contract::consult::{Reply, ServiceQuery};
 use sbc_contract::media::Side;
 use sbc_contract::presence::{Ask, PresenceReply, index_in};
 use sbc_contract::sip::{Builder, Message};
 use sbc_contract::user_id::UserId;
-use sbc_contract::{AttemptCause, ComponentOrder, Config, PickupQuery, WatchReport};
-use sbc_line_types::{LineQuestion, LineReply, LineReport};
+use sbc_contract::{AttemptCause, ComponentCommand, Config, PickupQuery, WatchReport};
+use sbc_line_types::{LineQuery, LineReply, LineReport};
 
 use crate::calls::CallLines;
 use crate::line::{line_of, ringing};
@@ -62,9 +62,9 @@ impl CallService for SharedLines {
         &mut self,
         cx: &mut dyn ServiceContext,
         _: FindCall<'_, '_>,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
-        let ComponentOrder::Line(line, appearances) = command else { return None };
+        let ComponentCommand::Line(line, appearances) = command else { return None };
         let now = cx.now();
         cx.presence_mut()?.line_changed(now, line, appearances.clone());
         Some(Vec::new())
@@ -118,9 +118,9 @@ impl CallService for SharedLines {
         cx: &dyn ServiceContext,
         call: CallKey,
         user: &UserId,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         let line = line_of(cx.config(), user.aor())?.name.into();
-        Some(Question::Line(LineQuestion::Index { line, holder: ringing(call.id()) }))
+        Some(ServiceQuery::Line(LineQuery::Index { line, holder: ringing(call.id()) }))
     }
 
     /// Without a decision of the cluster, the phones ring at appearances of their own choice.

@@ -13,7 +13,7 @@ pub(crate) struct SharedLine<'a> {
     /// The user's first address of record.
     pub(crate) name: &'a str,
     /// The number of its appearances.
-    pub(crate) keys: u8,
+    pub(crate) appearance_count: u8,
 }
 
 /// The last hold that a phone has asked for.
@@ -34,8 +34,8 @@ pub(crate) fn line_of<'c>(config: &'c Config, aor: &str) -> Option<SharedLine<'c
     let user = registrar.users.owner(registrar.users.resolve(aor))?;
     // If the domain's phones register at a core registrar, that server keeps their lines.
     let is_own = registrar.policy.upstream_of(aor.rsplit('@').next()?).is_none();
-    let line = SharedLine { name: user.aors.first()?, keys: user.appearances };
-    (is_own && line.keys > 0).then_some(line)
+    let line = SharedLine { name: user.aors.first()?, appearance_count: user.appearances };
+    (is_own && line.appearance_count > 0).then_some(line)
 }
 
 /// The holder for a call while it rings at a line. No phone has answered yet, so no dialog can be the holder.

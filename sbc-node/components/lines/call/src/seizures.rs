@@ -6,12 +6,12 @@
 
 use sbc_b2bua::service::{ServiceContext, SubscriptionStep, contact_of};
 use sbc_contract::WatchReport;
-use sbc_contract::consult::Question;
+use sbc_contract::consult::ServiceQuery;
 use sbc_contract::presence::{
     Ask, Package, PresenceReply, call_info, index_in, without_shared_line,
 };
 use sbc_contract::sip::{HeaderName, Message, Method};
-use sbc_line_types::{Holder, LineQuestion, LineReport};
+use sbc_line_types::{Holder, LineQuery, LineReport};
 
 use crate::line::line_of;
 
@@ -37,7 +37,7 @@ pub(crate) fn check(cx: &dyn ServiceContext, ask: &Ask) -> Option<SubscriptionSt
     let Some(index) = index_in(request) else {
         return Some(SubscriptionStep::Reject(PresenceReply::new(400, "No Appearance Index")));
     };
-    if index > line.keys {
+    if index > line.appearance_count {
         return Some(SubscriptionStep::Reject(not_granted()));
     }
     // RFC 6665 §4.4.3: such a subscription ends at once, so it seizes nothing.
@@ -46,8 +46,8 @@ pub(crate) fn check(cx: &dyn ServiceContext, ask: &Ask) -> Option<SubscriptionSt
     }
     let phone = presence.phone_id(ask.flow.remote.ip(), contact_of(request).unwrap_or(""));
     let holder = holder_of_seizure(cx, request)?;
-    let seize = LineQuestion::Seize { line: line.name.into(), holder, phone, index };
-    Some(SubscriptionStep::Wait(Question::Line(seize)))
+    let seize = LineQuery::Seize { line: line.name.into(), holder, phone, index };
+    Some(SubscriptionStep::Wait(ServiceQuery::Line(seize)))
 }
 
 /// Completes a seizure that the cluster has granted, once presence has made its response.

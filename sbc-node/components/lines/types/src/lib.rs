@@ -1,6 +1,7 @@
 //! The data that the core and the switchboard of shared lines (`sbc-lines`) exchange.
 //!
-//! A shared line is a user whose phones show the same line keys. An appearance is one key while it is in use.
+//! A shared line is a user whose phones show the same line keys. Each line key is an appearance, with a state
+//! while it is in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The first address of record of the user whose phones share a line.
 pub type LineName = Arc<str>;
 
-/// The longest time for which a phone seizes a key without a refresh.
+/// The longest time for which a phone seizes an appearance without a refresh.
 pub const SEIZURE: Duration = Duration::from_secs(15);
 
 /// Identifies a seizure, a phone's dialog in a call, or a call while it rings. It is the same on every node,
@@ -22,7 +23,7 @@ pub struct Holder(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PhoneId(pub u64);
 
-/// The state of a key that is not idle.
+/// The state of an appearance that is not idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AppearanceState {
@@ -63,7 +64,7 @@ pub struct OtherParty {
     pub uri: Box<str>,
 }
 
-/// A key that is in use, as the cluster stores it. Its fields are only added.
+/// An appearance that is in use, as the cluster stores it. Its fields are only added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appearance {
     /// Counted from 1.
@@ -77,20 +78,20 @@ pub struct Appearance {
     pub party: Option<OtherParty>,
 }
 
-/// The part of a call that needs a key of one line.
+/// The part of a call that needs an appearance of one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineUse {
     pub line: LineName,
-    /// The number of keys that the line has.
-    pub keys: u8,
+    /// The number of appearances that the line has.
+    pub appearance_count: u8,
     pub holder: Holder,
-    /// `None` if the phone gets no audio, and this node has not seen whether it holds the call itself. The key
+    /// `None` if the phone gets no audio, and this node has not seen whether it holds the call itself. The appearance
     /// then stays held if it is, and is active otherwise.
     pub state: Option<AppearanceState>,
     pub party: Option<OtherParty>,
-    /// It takes over the key of one of these.
+    /// It takes over the appearance of one of these.
     pub succeeds: Vec<Holder>,
-    /// Otherwise it takes a key that this phone has seized,
+    /// Otherwise it takes an appearance that this phone has seized,
     pub phone: Option<PhoneId>,
     /// or else this one if it is idle, or else the lowest idle one.
     pub wanted: Option<u8>,
@@ -118,20 +119,20 @@ pub enum LineReport {
     Released(LineName, Holder),
 }
 
-/// A question of a shard, which waits for its [`LineReply`].
+/// A query of a shard, which waits for its [`LineReply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LineQuestion {
-    /// Claims this key for a phone.
+pub enum LineQuery {
+    /// Claims this appearance for a phone.
     Seize { line: LineName, holder: Holder, phone: PhoneId, index: u8 },
-    /// Waits until a [`LineUse`] has its key. The report of its call may come later.
+    /// Waits until a [`LineUse`] has its appearance. The report of its call may come later.
     Index { line: LineName, holder: Holder },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineReply {
-    /// The cluster has committed the key, and the shard has got the line's new state.
+    /// The cluster has committed the appearance, and the shard has got the line's new state.
     Granted,
-    /// Others hold the key, or all keys.
+    /// Others hold the appearance, or all appearances.
     Busy,
     /// No majority has decided in time, or the table is full.
     Undecided,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use sbc_b2bua::service::{Diverted, OutgoingInvite, ServiceContext, claimed_numbers};
-use sbc_contract::consult::{CallDescription, Charge, Payer, Question};
+use sbc_contract::consult::{CallDescription, Charge, Payer, ServiceQuery};
 use sbc_contract::rules::{Draft, Name, Part};
 use sbc_contract::sip::Message;
 use sbc_contract::user_id::UserId;
@@ -27,14 +27,14 @@ impl Credit {
         &mut self,
         cx: &dyn ServiceContext,
         invite: OutgoingInvite<'_>,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         let mut query = match self.charge_of_caller(cx, invite) {
-            Some(charge) => Question::Credit(charge),
+            Some(charge) => ServiceQuery::Credit(charge),
             None => self.query_of_forwarder(cx, invite)?,
         };
         // The description is added last, so that comparisons ignore it: it changes with the target, and credit
         // that was granted stays valid.
-        if let Question::Credit(charge) = &mut query {
+        if let ServiceQuery::Credit(charge) = &mut query {
             charge.description = Some(Box::new(CallDescription {
                 call_id: Box::from(&*invite.caller.dialog().call_id),
                 outgoing_trunk: invite.callee.trunk().name.clone(),
@@ -80,7 +80,7 @@ impl Credit {
         &mut self,
         cx: &dyn ServiceContext,
         invite: OutgoingInvite<'_>,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         let due = charge_of_forwarder(cx, invite);
         let diversions = invite.diversions();
         // Credit is void if the call has left that chain of diversions, or its forwarder now has another target.
@@ -89,7 +89,7 @@ impl Credit {
         });
         if let Some(void) = void {
             self.is_caller_told = false;
-            return Some(Question::CreditUnused(self.forwarders.remove(void).0));
+            return Some(ServiceQuery::CreditUnused(self.forwarders.remove(void).0));
         }
         let due = due?;
         if self.forwarders.iter().any(|(paid, _)| *paid == due) {
@@ -100,7 +100,7 @@ impl Credit {
             .retain(|(paid, _)| paid.trunk != due.trunk || paid.payer.user != due.payer.user);
         self.forwarders.push((due.clone(), diversions.to_vec()));
         self.is_caller_told = invite.is_for_transfer();
-        Some(Question::Credit(due))
+        Some(ServiceQuery::Credit(due))
     }
 }
 

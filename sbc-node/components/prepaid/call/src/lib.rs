@@ -5,7 +5,7 @@
 //! renews the credit, and commands the end of a call whose credit is used up.
 //!
 //! ```text
-//! an INVITE is due ── Question::Credit ──────▶ sbc-prepaid ── Reply::Credited ─▶ the INVITE leaves, or the call fails
+//! an INVITE is due ── ServiceQuery::Credit ──────▶ sbc-prepaid ── Reply::Credited ─▶ the INVITE leaves, or the call fails
 //! a call changes ──── WatchReport::Charged ──▶ sbc-prepaid ── NoCredit ────────▶ the call ends
 //! ```
 //!
@@ -20,8 +20,8 @@ use sbc_b2bua::service::{
     AdoptedRecord, CallKey, CallService, Command, FindCall, OutgoingInvite, Progress, ServedCall,
     ServiceContext, ShardCommand,
 };
-use sbc_contract::consult::{Question, Reply};
-use sbc_contract::{ChargedCall, ComponentOrder, Config, EndCause, EndedBy, WatchReport};
+use sbc_contract::consult::{Reply, ServiceQuery};
+use sbc_contract::{ChargedCall, ComponentCommand, Config, EndCause, EndedBy, WatchReport};
 
 use crate::credit::Credit;
 
@@ -55,9 +55,9 @@ impl CallService for Prepaid {
         &mut self,
         _: &mut dyn ServiceContext,
         find: FindCall<'_, '_>,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
-        let ComponentOrder::NoCredit(id) = command else { return None };
+        let ComponentCommand::NoCredit(id) = command else { return None };
         let by = EndedBy::Sbc(EndCause::NoCredit);
         let hang_up = Command::HangUp { by, reason: Some(NO_CREDIT) };
         Some(vec![ShardCommand::Call(find(*id)?.key(), vec![hang_up])])
@@ -67,7 +67,7 @@ impl CallService for Prepaid {
         &mut self,
         cx: &dyn ServiceContext,
         invite: OutgoingInvite<'_>,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         // A call whose payer has dropped out by a redirection still has credit to give back.
         let is_concerned = credit::has_payer(invite) || self.calls.contains_key(&invite.call);
         if !is_concerned || credit::is_free(invite) {

@@ -21,7 +21,7 @@ pub(super) struct Entry {
     pub(super) session: Session,
     pub(super) exchange: Exchange,
     /// Set until the party that has asked for the session has its reply. The session has no row before that.
-    pub(super) question: Option<Question>,
+    pub(super) query: Option<CreditQuery>,
     /// The routes that have failed since the last answer or pause.
     pub(super) tried: Vec<Route>,
     pauses: u32,
@@ -55,7 +55,7 @@ pub(super) enum Exchange {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Question {
+pub(super) struct CreditQuery {
     pub(super) asker: Asker,
     pub(super) asked_at: Instant,
 }
@@ -71,7 +71,7 @@ impl Entry {
         Entry {
             session,
             exchange: Exchange::None,
-            question: None,
+            query: None,
             tried: Vec::new(),
             pauses: 0,
             paused_until: None,

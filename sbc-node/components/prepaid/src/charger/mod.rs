@@ -1,12 +1,12 @@
 //! The credit sessions of one node, as a machine without I/O.
 //!
-//! Each input marks the sessions that it concerns, and `visit.rs` then brings each of them up to date. Only a
+//! Each input marks the sessions that it concerns, and `tick.rs` then brings each of them up to date. Only a
 //! stop, or the end of the configuration, looks at all of them.
 
 mod entry;
-mod question;
+mod query;
 mod request;
-mod visit;
+mod tick;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use sbc_contract::WallClock;
 use sbc_contract::call_id::CallId;
 use sbc_diameter::{PeerStatus, ServerRequest};
 use sbc_runtime::timers::Timers;
-use sbc_store::table::{RowNews, Table};
+use sbc_store::table::{RowUpdates, Table};
 
 use crate::calls::{Call, Calls};
 use crate::contract::{Cluster, Input, Output};
@@ -63,7 +63,7 @@ pub struct Charger {
     ended: VecDeque<(Instant, CallId)>,
     /// The sessions with an open write.
     writing: BTreeSet<Key>,
-    /// The sessions for the next visits: at once, when the lease is held, when a peer changes, and at a time.
+    /// The sessions for the next ticks: at once, when the lease is held, when a peer changes, and at a time.
     due: BTreeSet<Key>,
     parked: BTreeSet<Key>,
     unrouted: BTreeSet<Key>,
@@ -80,9 +80,9 @@ pub struct Charger {
     out: VecDeque<Output>,
     random: u32,
     unsent: u64,
-    /// The visits of sessions so far.
+    /// The ticks of sessions so far.
     #[cfg(test)]
-    pub(crate) visits: u64,
+    pub(crate) ticks: u64,
 }
 
 impl Charger {
@@ -112,7 +112,7 @@ impl Charger {
             random: u32::try_from((now.unix_ms ^ node) % (1 << 32)).unwrap_or(0),
             unsent: 0,
             #[cfg(test)]
-            visits: 0,
+            ticks: 0,
         }
     }
 
@@ -129,13 +129,13 @@ impl Charger {
         }
         self.due.extend(std::iter::from_fn(|| self.timers.pop_due(now.at)));
         while let Some(key) = self.due.pop_first() {
-            self.visit(cluster, &key);
+            self.tick(cluster, &key);
         }
         self.forget_ended_calls();
         self.assert_invariants();
     }
 
-    /// Compares only sizes, so that a turn does not look at all sessions. `visit` checks the single ones.
+    /// Compares only sizes, so that a turn does not look at all sessions. `tick` checks the single ones.
     fn assert_invariants(&self) {
         let local = self.own.len() + self.taken.len();
         debug_assert!(self.sessions.len() >= local, "the index lacks a session");
@@ -182,7 +182,7 @@ impl Charger {
         !self.calls.is_empty()
     }
 
-    /// The questions for which no peer was open.
+    /// The queries for which no peer was open.
     pub(crate) fn unsent(&self) -> u64 {
         self.unsent
     }
@@ -244,7 +244,7 @@ impl Charger {
                 }
                 self.calls.take(id, report, clock).into_iter().for_each(|link| self.mark(link));
             }
-            Input::Rows(news) => self.take_rows(&news),
+            Input::Rows(updates) => self.take_rows(&updates),
             Input::Answer { session, number, answer } => {
                 self.take_answer(&session, number, answer);
             }
@@ -279,9 +279,10 @@ impl Charger {
         }
     }
 
-    fn take_rows(&mut self, news: &RowNews) {
-        let mut changed: BTreeSet<Key> = self.rows.take(news).into_keys().map(Key::from).collect();
-        for (name, is_applied) in &news.written {
+    fn take_rows(&mut self, updates: &RowUpdates) {
+        let mut changed: BTreeSet<Key> =
+            self.rows.take(updates).into_keys().map(Key::from).collect();
+        for (name, is_applied) in &updates.written {
             let Some(key) = self.rows.key(name).map(Key::from) else { continue };
             self.writing.remove(&key);
             if *is_applied {

@@ -1,4 +1,4 @@
-//! The way of a session's requests: their routes, and the ways in which they end.
+//! The path of a session's requests: their routes, and the ways in which they end.
 
 use std::time::Instant;
 

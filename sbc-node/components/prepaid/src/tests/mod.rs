@@ -145,7 +145,7 @@ impl Bench {
     fn give(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut inputs = Vec::from_iter(inputs);
         for _ in 0..20 {
-            inputs.insert(0, Input::Rows(self.memory.news(0)));
+            inputs.insert(0, Input::Rows(self.memory.updates(0)));
             self.charger.handle(self.now, &self.view, std::mem::take(&mut inputs));
             let writes = self.writes;
             while let Some(output) = self.charger.poll() {
@@ -642,13 +642,13 @@ fn a_call_and_a_second_cost_the_same_beside_100_and_100_000_others() {
         (0..others / 10).for_each(|call| _ = b.begin(call));
         (others / 10..others).for_each(|call| _ = b.begin_elsewhere(call));
         b.give([]);
-        let (visits, writes) = (b.charger.visits, b.writes);
+        let (ticks, writes) = (b.charger.ticks, b.writes);
         (0..5).for_each(|_| b.wait(1_000));
-        assert_eq!(b.charger.visits, visits);
+        assert_eq!(b.charger.ticks, ticks);
         let up = b.begin(others);
         b.wait(1_000);
         b.report(others, &b.ended(&up, false));
-        (b.charger.visits - visits, b.writes - writes)
+        (b.charger.ticks - ticks, b.writes - writes)
     };
     assert_eq!(work_beside(100), work_beside(100_000));
 }

@@ -15,7 +15,7 @@ use sbc_contract::presence::uri_of;
 use sbc_contract::registrar::is_public_number;
 use sbc_contract::sip::UriRef;
 use sbc_queue_types::{
-    Address, CallReport, CallbackOrder, CallbackResult, CallerWish, QueueOutcome, QueueVisit,
+    Address, CallReport, CallbackCommand, CallbackResult, CallerRequest, QueueEntry, QueueOutcome,
 };
 
 use crate::sounds::configured_queue;
@@ -31,11 +31,13 @@ impl Queues {
     /// Gives the caller's last DTMF digit its meaning, which the next report passes to the dispatcher.
     pub(crate) fn read_digit(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {
         let Some(known) = self.calls.get_mut(&call.id()) else { return };
-        let Some(wish) = known.pressed.take().and_then(|key| wish_of(cx, call, key)) else {
+        let Some(caller_request) =
+            known.pressed.take().and_then(|key| caller_request_of(cx, call, key))
+        else {
             return;
         };
-        let count = known.wish.as_ref().map_or(0, |(count, _)| count.wrapping_add(1));
-        known.wish = Some((count, wish));
+        let count = known.caller_request.as_ref().map_or(0, |(count, _)| count.wrapping_add(1));
+        known.caller_request = Some((count, caller_request));
     }
 
     /// The call to the agent of a callback has begun, or this node cannot make it.
@@ -43,16 +45,16 @@ impl Queues {
         &mut self,
         cx: &mut dyn ServiceContext,
         ticket: CallId,
-        order: &CallbackOrder,
+        command: &CallbackCommand,
         call: Option<CallKey>,
     ) {
         let Some(call) = call else {
-            let result = CallReport::CalledBack(order.serial, CallbackResult::NotHere);
+            let result = CallReport::CalledBack(command.serial, CallbackResult::NotHere);
             return report(cx, ticket, result);
         };
         let known = self.calls.entry(call.id()).or_default();
-        known.offer = Some(OfferProgress::new(cx, &order.agent, order.ring));
-        known.callback = Some(Box::new((ticket, order.clone())));
+        known.offer = Some(OfferProgress::new(cx, &command.agent, command.ring));
+        known.callback = Some(Box::new((ticket, command.clone())));
     }
 
     /// The call to the agent of the callback with this ticket.
@@ -72,7 +74,9 @@ impl Queues {
             return;
         }
         let Some(known) = self.calls.get_mut(&call.id()) else { return };
-        let Some((ticket, order)) = known.callback.take().map(|callback| *callback) else { return };
+        let Some((ticket, command)) = known.callback.take().map(|callback| *callback) else {
+            return;
+        };
         let result = if call.is_completed() && call.is_transferred() {
             // The caller has answered, and the agent's leg has moved into that call.
             CallbackResult::Connected
@@ -84,18 +88,18 @@ impl Queues {
         } else {
             CallbackResult::Unanswered
         };
-        report(cx, ticket, CallReport::CalledBack(order.serial, result));
+        report(cx, ticket, CallReport::CalledBack(command.serial, result));
     }
 }
 
 /// The first call of a callback. The agent's phone shows the number that it is about to be connected with.
-pub(crate) fn call_agent(order: &CallbackOrder) -> ShardCommand {
+pub(crate) fn call_agent(command: &CallbackCommand) -> ShardCommand {
     ShardCommand::Dial(Box::new(Dial {
-        owner: order.queue.clone(),
-        first: order.agent.clone(),
-        second: order.to.clone(),
-        from: format!("\"Callback\" <{}>", uri_of(&order.to)),
-        target: RingTarget { ring: order.ring, entry: entry_of(order, QueueOutcome::Offer) },
+        owner: command.queue.clone(),
+        first: command.agent.clone(),
+        second: command.to.clone(),
+        from: format!("\"Callback\" <{}>", uri_of(&command.to)),
+        target: RingTarget { ring: command.ring, entry: entry_of(command, QueueOutcome::Offer) },
     }))
 }
 
@@ -103,15 +107,15 @@ pub(crate) fn call_agent(order: &CallbackOrder) -> ShardCommand {
 pub(crate) fn call_caller(
     cx: &dyn ServiceContext,
     call: ServedCall<'_>,
-    order: &CallbackOrder,
+    command: &CallbackCommand,
 ) -> Vec<Command> {
-    let Some(queue) = plan_of(cx).and_then(|plan| plan.queue(&order.queue)) else {
+    let Some(queue) = plan_of(cx).and_then(|plan| plan.queue(&command.queue)) else {
         return Vec::new();
     };
     let ring = cx.config().calls.ring_timeout.min(RING_MAX);
-    let target = RingTarget { ring, entry: entry_of(order, QueueOutcome::CalledBack) };
+    let target = RingTarget { ring, entry: entry_of(command, QueueOutcome::CalledBack) };
     let mut commands =
-        vec![Command::DialSecond { owner: order.queue.clone(), to: order.to.clone(), target }];
+        vec![Command::DialSecond { owner: command.queue.clone(), to: command.to.clone(), target }];
     // Without a ringback tone of its trunk, the agent would wait in silence.
     if call.leg(Side::B).is_some_and(|agent| agent.trunk().audio.ringback.is_none()) {
         let sound = queue.music.clone();
@@ -122,24 +126,28 @@ pub(crate) fn call_caller(
 }
 
 /// The queue entry in the CDR of one of a callback's two calls.
-fn entry_of(order: &CallbackOrder, outcome: QueueOutcome) -> Box<QueueVisit> {
-    let agent = Some(order.agent.clone());
-    Box::new(QueueVisit { agent, ..QueueVisit::new(order.queue.clone(), outcome) })
+fn entry_of(command: &CallbackCommand, outcome: QueueOutcome) -> Box<QueueEntry> {
+    let agent = Some(command.agent.clone());
+    Box::new(QueueEntry { agent, ..QueueEntry::new(command.queue.clone(), outcome) })
 }
 
 /// The meaning of a DTMF digit in the caller's queue.
-fn wish_of(cx: &mut dyn ServiceContext, call: ServedCall<'_>, key: char) -> Option<CallerWish> {
+fn caller_request_of(
+    cx: &mut dyn ServiceContext,
+    call: ServedCall<'_>,
+    key: char,
+) -> Option<CallerRequest> {
     let name = queue_of(call)?;
     let queue = configured_queue(cx, call)?;
     if queue.leave.as_ref().is_some_and(|leave| leave.key == key) {
-        return Some(CallerWish::Leave);
+        return Some(CallerRequest::Leave);
     }
     if queue.callback.as_ref()?.key != key {
         return None;
     }
     // Without a number that the queue may call, the dispatcher refuses the callback.
     let to = number_to_call(call, name.domain()).filter(|to| cx.may_dial(name, to));
-    Some(CallerWish::CallBack(to))
+    Some(CallerRequest::CallBack(to))
 }
 
 /// The caller's address for a queue in `domain`. From is the caller's own claim, so it names neither an

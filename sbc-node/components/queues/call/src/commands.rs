@@ -3,7 +3,7 @@
 use sbc_b2bua::service::{Command, FindCall, RingTarget, ServedCall, ServiceContext, ShardCommand};
 use sbc_contract::call_id::CallId;
 use sbc_contract::{EndCause, EndedBy};
-use sbc_queue_types::{CallReport, QueueOrder, QueueOutcome, QueueVisit};
+use sbc_queue_types::{CallReport, QueueCommand, QueueEntry, QueueOutcome};
 
 use crate::callbacks::call_agent;
 use crate::sounds::announce;
@@ -11,17 +11,17 @@ use crate::state::{OfferProgress, Queues, queue_of, report};
 
 impl Queues {
     /// Takes a command for the call `id`. For a callback, `id` is its ticket and no call.
-    pub(crate) fn take_order(
+    pub(crate) fn take_queue_command(
         &mut self,
         cx: &mut dyn ServiceContext,
         find: FindCall<'_, '_>,
         id: CallId,
-        order: &QueueOrder,
+        command: &QueueCommand,
     ) -> Option<ShardCommand> {
-        if let QueueOrder::CallBack(callback) = order {
+        if let QueueCommand::CallBack(callback) = command {
             return Some(call_agent(callback));
         }
-        if *order == QueueOrder::CallOff {
+        if *command == QueueCommand::CallOff {
             let call = find(self.call_of_ticket(id)?)?;
             return Some(ShardCommand::WithdrawDial(call.key()));
         }
@@ -33,22 +33,22 @@ impl Queues {
                 return None;
             }
         };
-        if *order == QueueOrder::Withdraw {
+        if *command == QueueCommand::Withdraw {
             return Some(ShardCommand::WithdrawTransfer(call.key()));
         }
-        Some(ShardCommand::Call(call.key(), self.commands_for(cx, call, order)))
+        Some(ShardCommand::Call(call.key(), self.commands_for(cx, call, command)))
     }
 
     fn commands_for(
         &mut self,
         cx: &dyn ServiceContext,
         call: ServedCall<'_>,
-        order: &QueueOrder,
+        command: &QueueCommand,
     ) -> Vec<Command> {
-        match (order, queue_of(call)) {
-            // Another caller has this one's place by an attended transfer, so this call ends even if it has just
+        match (command, queue_of(call)) {
+            // Another caller has this one's position by an attended transfer, so this call ends even if it has just
             // reached an agent.
-            (QueueOrder::GiveWay, queue) => {
+            (QueueCommand::GiveWay, queue) => {
                 let mut commands = Vec::new();
                 if queue.is_some() {
                     let outcome = QueueOutcome::Transferred;
@@ -60,23 +60,23 @@ impl Queues {
             }
             // The caller has left the queue while the command was on its way.
             (_, None) => Vec::new(),
-            (QueueOrder::Announce(sound), Some(_)) => announce(cx, call, sound.clone()),
-            (QueueOrder::HangUp(outcome), Some(_)) => {
+            (QueueCommand::Announce(sound), Some(_)) => announce(cx, call, sound.clone()),
+            (QueueCommand::HangUp(outcome), Some(_)) => {
                 let mut commands = vec![Command::SetOutcome { agent: None, outcome: *outcome }];
                 commands.extend(self.dismiss(cx, call, *outcome));
                 commands
             }
-            (QueueOrder::Call { serial, to, ring, outcome }, Some(queue)) => {
+            (QueueCommand::Call { serial, to, ring, outcome }, Some(queue)) => {
                 let known = self.calls.entry(call.id()).or_default();
                 known.next_serial = Some(*serial);
                 // Only an agent or a parker has a ring time. A fallback is called like any dialled number.
                 known.offer = ring.map(|ring| OfferProgress::new(cx, to, ring));
                 let agent = if ring.is_some() { Some(to.clone()) } else { None };
                 let target = ring.map(|ring| {
-                    let offer = QueueVisit::new(queue.into(), QueueOutcome::Offer);
+                    let offer = QueueEntry::new(queue.into(), QueueOutcome::Offer);
                     RingTarget {
                         ring,
-                        entry: Box::new(QueueVisit { agent: agent.clone(), ..offer }),
+                        entry: Box::new(QueueEntry { agent: agent.clone(), ..offer }),
                     }
                 });
                 // The outcome is set only if the transfer begins, and is taken back if it fails later.
@@ -85,10 +85,11 @@ impl Queues {
                     Command::SetOutcome { agent, outcome: *outcome },
                 ]
             }
-            // `take_order` has handled these.
-            (QueueOrder::Withdraw | QueueOrder::CallBack(_) | QueueOrder::CallOff, Some(_)) => {
-                Vec::new()
-            }
+            // `take_command` has handled these.
+            (
+                QueueCommand::Withdraw | QueueCommand::CallBack(_) | QueueCommand::CallOff,
+                Some(_),
+            ) => Vec::new(),
         }
     }
 }

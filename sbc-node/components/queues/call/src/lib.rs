@@ -3,7 +3,7 @@
 //! The registrar knows a queue or a slot as a user without a password, so routes, tenants, aliases and BLF need
 //! nothing new. A caller that waits has an ordinary answered call with the waiting room, a stateless peer inside its
 //! shard, and reaches its agent by a transfer. So the replicated record, the takeover and the gates for users apply
-//! as they are. The only replicated data of a stay is the `QueueVisit` in the call's billing.
+//! as they are. The only replicated data of a stay is the `QueueEntry` in the call's billing.
 //!
 //! `sbc-queues`, the dispatcher, decides who gets which agent. This service reports the calls to it, plays the
 //! sounds, and turns the dispatcher's commands into those of a call. The call that a queue makes to an agent is
@@ -32,8 +32,8 @@ use sbc_b2bua::service::{
 use sbc_contract::media::{Digit, Latch};
 use sbc_contract::sip::Message;
 use sbc_contract::user_id::UserId;
-use sbc_contract::{ComponentOrder, Config, Obstacle};
-use sbc_queue_types::{Acceptance, Miss, QueueOrder, QueueOutcome, QueueSign};
+use sbc_contract::{ComponentCommand, Config, Obstacle};
+use sbc_queue_types::{Acceptance, Miss, QueueCommand, QueueOutcome, QueueSign};
 
 pub use crate::state::Queues;
 use crate::state::{ReportedCall, plan_of, queue_of};
@@ -51,11 +51,11 @@ impl CallService for Queues {
         &mut self,
         cx: &mut dyn ServiceContext,
         find: FindCall<'_, '_>,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
         let result = match command {
-            ComponentOrder::Queue(id, order) => self.take_order(cx, find, *id, order),
-            ComponentOrder::Sign(sign) => {
+            ComponentCommand::Queue(id, command) => self.take_queue_command(cx, find, *id, command),
+            ComponentCommand::Sign(sign) => {
                 self.note_sign(sign);
                 match sign {
                     QueueSign::Agent(agent, _) => agents::refresh_keys(cx, agent),
@@ -212,11 +212,11 @@ impl CallService for Queues {
     fn dial_begun(
         &mut self,
         cx: &mut dyn ServiceContext,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
         call: Option<CallKey>,
     ) {
-        if let ComponentOrder::Queue(ticket, QueueOrder::CallBack(order)) = command {
-            self.callback_begun(cx, *ticket, order, call);
+        if let ComponentCommand::Queue(ticket, QueueCommand::CallBack(command)) = command {
+            self.callback_begun(cx, *ticket, command, call);
         }
     }
 
@@ -225,11 +225,11 @@ impl CallService for Queues {
         cx: &dyn ServiceContext,
         call: ServedCall<'_>,
     ) -> Option<Vec<Command>> {
-        let (_, order) = self.calls.get(&call.id())?.callback.as_deref()?;
-        Some(callbacks::call_caller(cx, call, order))
+        let (_, command) = self.calls.get(&call.id())?.callback.as_deref()?;
+        Some(callbacks::call_caller(cx, call, command))
     }
 
-    fn is_key_lit(&self, cx: &dyn ServiceContext, aor: &str) -> Option<bool> {
+    fn is_blf_on(&self, cx: &dyn ServiceContext, aor: &str) -> Option<bool> {
         self.state_of_key(cx, aor)
     }
 

@@ -60,8 +60,8 @@ impl Queues {
         let id = call.id();
         let Some(ReportedCall { invites, .. }) = self.calls.remove(&id) else { return };
         // The dispatcher keeps the call's rows if another call or node is about to take them over.
-        let has_left_place = outcome_of(call) == Some(QueueOutcome::Transferred);
-        if call.progress() == Progress::Ending && (has_left_place || cx.may_have_moved(call)) {
+        let has_left_position = outcome_of(call) == Some(QueueOutcome::Transferred);
+        if call.progress() == Progress::Ending && (has_left_position || cx.may_have_moved(call)) {
             return report(cx, id, CallReport::Moved);
         }
         // An agent stays busy until its phones have stopped ringing, so that the next caller's INVITE does not
@@ -108,12 +108,12 @@ fn waiting_caller(
     Some(WaitingCaller {
         queue: room.user()?.into(),
         since_ms: entry.since_ms(call.answered_ms()?),
-        succeeds: entry.inherited.map(|place| place.call),
+        succeeds: entry.inherited.map(|position| position.call),
         caller: number_in(call.shown_name(Side::A)?),
         dialled: number_in(&room.dialog().remote),
         parker: parker.map(Address::from),
         takeovers: billing.takeovers.len(),
-        wish: known.wish.clone(),
+        caller_request: known.caller_request.clone(),
         is_free: known.has_sound && !hears_greeting && is_settled(call),
         failed: known.failed,
     })

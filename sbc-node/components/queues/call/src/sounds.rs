@@ -34,7 +34,7 @@ impl Queues {
         if is_playing {
             return Vec::new();
         }
-        // A caller of another node has heard the greeting there. One that has inherited its place by a transfer gets
+        // A caller of another node has heard the greeting there. One that has inherited its position by a transfer gets
         // none, because meanwhile the agents would go to the callers behind it.
         let billing = call.billing();
         let is_inherited = billing.queue.as_ref().is_some_and(|entry| entry.inherited.is_some());

@@ -13,7 +13,7 @@ use sbc_contract::sip::Message;
 use sbc_contract::transaction::ClientId;
 use sbc_contract::user_id::UserId;
 use sbc_queue_types::{
-    Address, AgentSign, CallReport, CallState, CallbackOrder, CallerWish, Miss, QueuePlan,
+    Address, AgentSign, CallReport, CallState, CallbackCommand, CallerRequest, Miss, QueuePlan,
     QueueSign, Ringing,
 };
 
@@ -50,11 +50,11 @@ pub(crate) struct ReportedCall {
     /// The caller's last DTMF digit, until its meaning is known.
     pub(crate) pressed: Option<char>,
     /// The meaning of the last digit that had one. The count lets the dispatcher tell a new digit from an old report.
-    pub(crate) wish: Option<(u32, CallerWish)>,
+    pub(crate) caller_request: Option<(u32, CallerRequest)>,
     /// The caller is hung up at the end of its sound.
     pub(crate) is_dismissed: bool,
     /// Set for the call to an agent that begins a callback, with the ticket under which its end is reported.
-    pub(crate) callback: Option<Box<(CallId, CallbackOrder)>>,
+    pub(crate) callback: Option<Box<(CallId, CallbackCommand)>>,
     pub(crate) offer: Option<OfferProgress>,
     /// The INVITEs of a call that rings an agent.
     pub(crate) invites: Vec<ClientId>,

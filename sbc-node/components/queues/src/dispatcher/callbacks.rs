@@ -1,4 +1,4 @@
-//! Callbacks. A *ticket* keeps the place of a caller that has hung up, and is paired like any caller.
+//! Callbacks. A *ticket* keeps the position of a caller that has hung up, and is paired like any caller.
 //!
 //! Its number follows from the queue and the caller's number, so a caller has one ticket in a queue. The
 //! node in its row holds it as a caller without a call. If that node dies, another one adopts the ticket by
@@ -8,15 +8,15 @@
 //! are callers that are not ready, so they hold no agent for long, and they expire.
 
 use sbc_queue_types::{
-    Address, CallRef, CallReport, CallbackResult, Miss, QueueOrder, QueueOutcome, WaitingCaller,
+    Address, CallRef, CallReport, CallbackResult, Miss, QueueCommand, QueueOutcome, WaitingCaller,
 };
 
 use super::Dispatcher;
 use super::calls::LocalCall;
 use crate::caller::{Caller, ms};
 use crate::contract::{CallbackEnd, Output, QueueEvent};
+use crate::eligibility::Eligibility;
 use crate::rows::{Callback, CallerRow, RowKey};
-use crate::standing::Standing;
 
 /// The time after which a ticket expires even during an attempt, whose report is lost then.
 const OVERTIME_MS: u64 = 900_000;
@@ -35,12 +35,12 @@ impl Dispatcher {
         (row.callback.is_some() && *row.queue == *queue && *row.caller == *caller).then_some(row)
     }
 
-    /// Gives a caller's place to a ticket. The caller is told only once that is in the log.
+    /// Gives a caller's position to a ticket. The caller is told only once that is in the log.
     pub(super) fn book(&mut self, now_ms: u64, call: CallRef, to: Address) {
         let Some(caller) = self.caller_mut(call) else { return };
-        let Some(place) = caller.row(None) else { return };
+        let Some(position) = caller.row(None) else { return };
         caller.book(now_ms);
-        let ticket = ticket_of(&place.queue, &place.caller);
+        let ticket = ticket_of(&position.queue, &position.caller);
         let is_taken = self.table.caller(ticket).is_some() || self.calls.contains_key(&ticket);
         if is_taken || !self.table.has_room_for_ticket() {
             return;
@@ -58,9 +58,9 @@ impl Dispatcher {
             ticket,
             CallerRow {
                 callback: Some(callback),
-                standing: Standing::default(),
+                eligibility: Eligibility::default(),
                 succeeds: None,
-                ..place
+                ..position
             },
         );
     }
@@ -81,8 +81,8 @@ impl Dispatcher {
             && !self.ended.contains_key(&ticket);
         let Some(caller) = self.caller_mut(call) else { return };
         if is_booked {
-            let order = caller.hang_up(now_ms, QueueOutcome::Callback);
-            self.out.push_back(Output::Order(call, order));
+            let command = caller.hang_up(now_ms, QueueOutcome::Callback);
+            self.out.push_back(Output::Command(call, command));
             self.dirty.insert(RowKey::Caller(call));
         } else if until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
             caller.fail_to_book();
@@ -102,9 +102,9 @@ impl Dispatcher {
             dialled: Box::default(),
             succeeds: None,
             parker: None,
-            // It has its place already.
+            // It has its position already.
             takeovers: 1,
-            wish: None,
+            caller_request: None,
             is_free: false,
             failed: None,
         };
@@ -175,22 +175,22 @@ impl Dispatcher {
             let peers = line.filter(|it| it.since_ms == row.since_ms && it.call != call);
             let is_back =
                 |peer: &CallRef| self.table.caller(*peer).is_some_and(|it| it.caller == row.caller);
-            for heir in Vec::from_iter(peers.map(|place| place.call).filter(is_back)) {
-                self.yield_to(now_ms, heir, call);
+            for successor in Vec::from_iter(peers.map(|position| position.call).filter(is_back)) {
+                self.yield_to(now_ms, successor, call);
             }
         }
         self.review_ticket(now_ms, call);
         self.follow_booking(now_ms, asked_in);
     }
 
-    /// Ends a ticket whose caller waits in the queue again, in the ticket's place.
+    /// Ends a ticket whose caller waits in the queue again, in the ticket's position.
     fn yield_to(&mut self, now_ms: u64, call: CallRef, ticket: CallRef) {
         let Some(held) = self.caller(ticket) else { return };
-        let is_heir =
+        let is_successor =
             self.table.caller(call).is_some_and(|row| row.since_ms == held.waiting().since_ms);
-        if is_heir && held.callback().is_some_and(|callback| callback.asked_in != call) {
+        if is_successor && held.callback().is_some_and(|callback| callback.asked_in != call) {
             if held.agent().is_some() {
-                self.out.push_back(Output::Order(ticket, QueueOrder::CallOff));
+                self.out.push_back(Output::Command(ticket, QueueCommand::CallOff));
             }
             self.end_ticket(now_ms, ticket, CallbackEnd::Returned);
         }

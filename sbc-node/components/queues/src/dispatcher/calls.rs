@@ -6,11 +6,11 @@ use super::Dispatcher;
 use crate::agent::Edit;
 use crate::caller::{Caller, ms};
 use crate::contract::{Output, QueueEvent};
+use crate::eligibility::Eligibility;
 use crate::matching;
 use crate::rows::{CallerRow, Role, RowKey};
-use crate::standing::Standing;
 
-/// A caller's place is at most this much later than its arrival, whatever the clocks of other nodes say.
+/// A caller's position is at most this much later than its arrival, whatever the clocks of other nodes say.
 const SKEW_MAX_MS: u64 = 5_000;
 /// The time in which a write that is under way may still enter a call that has ended.
 const ENDED_MS: u64 = 2_000;
@@ -58,7 +58,7 @@ impl LocalCall {
 
 impl Dispatcher {
     pub(super) fn take_reports(&mut self, now_ms: u64, mut reports: Vec<(CallRef, CallReport)>) {
-        // New callers get their places in the order of their arrival.
+        // New callers get their positions in the order of their arrival.
         reports.sort_by_key(|(_, report)| match report {
             CallReport::State(state) => state.waiting.as_ref().map(|waiting| waiting.since_ms),
             CallReport::Over | CallReport::Moved | CallReport::CalledBack(..) => None,
@@ -107,7 +107,7 @@ impl Dispatcher {
             let Some(mut caller) = former else { return self.new_caller(now_ms, call, waiting) };
             if let Some((agent, miss)) = caller.update(now_ms, waiting) {
                 let misses_max = self.plan.queue(caller.queue()).map_or(0, |q| q.misses_max);
-                let is_repeated = caller.standing_mut().missed(now_ms, &agent, miss);
+                let is_repeated = caller.eligibility_mut().missed(now_ms, &agent, miss);
                 self.add_edit(now_ms, agent, Edit::Missed { miss, misses_max, is_repeated });
             }
             caller
@@ -136,15 +136,15 @@ impl Dispatcher {
         }
         // The callers behind it need not wait for the end of its greeting.
         let has_greeting = self.plan.queue(queue).is_some_and(|it| it.greeting.is_some());
-        let standing = Standing::new(has_greeting && waiting.succeeds.is_none());
-        // A caller that calls again before it is called back has its former place.
+        let eligibility = Eligibility::new(has_greeting && waiting.succeeds.is_none());
+        // A caller that calls again before it is called back has its former position.
         let mut priority = self.plan.queue(queue).map_or(0, |it| it.priority_of(caller, dialled));
         if let Some(ticket) = self.ticket(queue, caller) {
             since_ms = ticket.since_ms;
             priority = priority.max(ticket.priority);
         }
         let mut row = CallerRow {
-            standing,
+            eligibility,
             queue: queue.clone(),
             priority,
             since_ms,
@@ -154,7 +154,7 @@ impl Dispatcher {
             callback: None,
             succeeds: waiting.succeeds,
         };
-        self.inherit_place(&mut row);
+        self.inherit_position(&mut row);
         Caller::new(now_ms, waiting, row)
     }
 
@@ -207,14 +207,14 @@ impl Dispatcher {
     }
 
     /// `None` for a caller that needs no agent.
-    fn standing_of(&self, call: CallRef) -> Option<&Standing> {
+    fn eligibility_of(&self, call: CallRef) -> Option<&Eligibility> {
         let node = self.node_of_caller(call);
         if self.table.claim_of(call).is_some() || self.is_over(call, node) {
             return None;
         }
         match self.caller(call) {
-            Some(caller) => caller.needs_agent().then(|| caller.standing()),
-            None => self.table.caller(call).map(|row| &row.standing),
+            Some(caller) => caller.needs_agent().then(|| caller.eligibility()),
+            None => self.table.caller(call).map(|row| &row.eligibility),
         }
     }
 
@@ -227,7 +227,7 @@ impl Dispatcher {
         let is_busy =
             |agent: &Address| self.engagements.contains_key(agent) || self.is_changing(agent);
         let (free, next_free_ms) = self.staff().free(now_ms, &self.available, is_busy);
-        let pairs = matching::pairs(now_ms, self.staff(), free, |call| self.standing_of(call));
+        let pairs = matching::pairs(now_ms, self.staff(), free, |call| self.eligibility_of(call));
         self.next_free_ms = next_free_ms;
         for (call, agent) in pairs {
             if self.caller(call).is_some_and(|caller| caller.is_ready(now_ms)) {
@@ -241,7 +241,7 @@ impl Dispatcher {
         let Some(caller) = self.calls.get_mut(&call).and_then(|local| local.caller.as_mut()) else {
             return;
         };
-        // Another node may have adopted the ticket meanwhile. A call refuses the order itself.
+        // Another node may have adopted the ticket meanwhile. A call refuses the command itself.
         if caller.callback().is_some() && !caller.waiting().is_free {
             return self.change_claim(call, Caller::lose_claim);
         }
@@ -250,7 +250,7 @@ impl Dispatcher {
         };
         self.serial = self.serial.wrapping_add(1);
         self.out
-            .push_back(Output::Order(call, caller.call_agent(agent.clone(), queue, self.serial)));
+            .push_back(Output::Command(call, caller.call_agent(agent.clone(), queue, self.serial)));
     }
 
     /// Ends the waits that may not go on, and announces positions.
@@ -275,10 +275,10 @@ impl Dispatcher {
                     dirty.insert(RowKey::Caller(*call));
                 }
             }
-            if let Some(order) = caller.leave_if_due(now_ms, queue, serial.wrapping_add(1)) {
+            if let Some(command) = caller.leave_if_due(now_ms, queue, serial.wrapping_add(1)) {
                 *serial = serial.wrapping_add(1);
                 dirty.insert(RowKey::Caller(*call));
-                out.push_back(Output::Order(*call, order));
+                out.push_back(Output::Command(*call, command));
             }
         }
         for name in table.busy_queues() {
@@ -286,15 +286,16 @@ impl Dispatcher {
                 continue;
             };
             let mut unserved = 0;
-            for place in table.line(name) {
+            for position in table.line(name) {
                 // A caller whose agent rings is the next to be served, and is ahead of nobody.
-                let has_agent = table.claim_of(place.call).is_some();
+                let has_agent = table.claim_of(position.call).is_some();
                 let ahead = if has_agent { 0 } else { unserved };
                 unserved += usize::from(!has_agent);
-                let caller = calls.get_mut(&place.call).and_then(|local| local.caller.as_mut());
-                if let Some(order) = caller.and_then(|caller| caller.announce(now_ms, queue, ahead))
+                let caller = calls.get_mut(&position.call).and_then(|local| local.caller.as_mut());
+                if let Some(command) =
+                    caller.and_then(|caller| caller.announce(now_ms, queue, ahead))
                 {
-                    out.push_back(Output::Order(place.call, order));
+                    out.push_back(Output::Command(position.call, command));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The callers that leave before an agent takes them: by a key, or because no agent is present.
 
 use sbc_queue_types::{
-    Address, CallRef, CallerWish, QueueOrder, QueueOutcome, QueueSign, WithoutAgents,
+    Address, CallRef, CallerRequest, QueueCommand, QueueOutcome, QueueSign, WithoutAgents,
 };
 
 use super::Dispatcher;
@@ -24,22 +24,24 @@ impl Dispatcher {
             return;
         };
         if caller.spurns_agent() {
-            return self.out.push_back(Output::Order(call, QueueOrder::Withdraw));
+            return self.out.push_back(Output::Command(call, QueueCommand::Withdraw));
         }
-        let Some(wish) = caller.take_wish(now_ms) else { return };
+        let Some(caller_request) = caller.take_request(now_ms) else { return };
         let Some(queue) = self.plan.queue(caller.queue()) else { return };
         self.dirty.insert(RowKey::Caller(call));
-        let order = match wish {
-            CallerWish::Leave => queue.leave.as_ref().map(|leave| {
+        let command = match caller_request {
+            CallerRequest::Leave => queue.leave.as_ref().map(|leave| {
                 self.serial = self.serial.wrapping_add(1);
                 caller.leave_for(leave.to.clone(), self.serial)
             }),
-            CallerWish::CallBack(Some(to)) => return self.book(now_ms, call, to),
-            CallerWish::CallBack(None) => {
-                queue.callback.as_ref().and_then(|it| it.refused.clone()).map(QueueOrder::Announce)
-            }
+            CallerRequest::CallBack(Some(to)) => return self.book(now_ms, call, to),
+            CallerRequest::CallBack(None) => queue
+                .callback
+                .as_ref()
+                .and_then(|it| it.refused.clone())
+                .map(QueueCommand::Announce),
         };
-        self.out.extend(order.map(|order| Output::Order(call, order)));
+        self.out.extend(command.map(|command| Output::Command(call, command)));
     }
 
     /// An agent that was unreachable counts again when its next try is due, because only a caller causes that.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use sbc_queue_types::{Absence, Address, AgentSign, CallRef, QueuePlan, QueueSign};
-use sbc_table::RowNews;
+use sbc_table::RowUpdates;
 
 use self::absence::Survey;
 use self::calls::{EndedCall, LocalCall};
@@ -46,7 +46,7 @@ pub struct Dispatcher {
     engagements: BTreeMap<Address, BTreeSet<CallRef>>,
     /// Calls that are over, while rows name them.
     ended: BTreeMap<CallRef, EndedCall>,
-    /// The transferors whose places other callers have taken.
+    /// The transferors whose positions other callers have taken.
     successions: BTreeMap<CallRef, Succession>,
     /// The edits that are not in the log yet, each with its deadline.
     edits: BTreeMap<Address, Vec<(u64, Edit)>>,
@@ -79,18 +79,18 @@ impl Dispatcher {
     }
 
     pub fn handle(&mut self, now_ms: u64, inputs: impl IntoIterator<Item = Input>) {
-        let mut has_news = self.next_free_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        let mut has_updates = self.next_free_ms.is_some_and(|at_ms| at_ms <= now_ms);
         for input in inputs {
             self.take(now_ms, input);
-            has_news = true;
+            has_updates = true;
         }
         // The second condition is a clock that has stepped back.
         if now_ms >= self.next_tick_ms || now_ms + TICK_MS < self.next_tick_ms {
             self.next_tick_ms = now_ms + TICK_MS;
             self.tick(now_ms);
-            has_news = true;
+            has_updates = true;
         }
-        if has_news {
+        if has_updates {
             self.write_dirty(now_ms);
             self.claim_agents(now_ms);
             self.write_dirty(now_ms);
@@ -168,8 +168,8 @@ impl Dispatcher {
                 Arc::clone(&self.plan).agents().for_each(|agent| self.note_availability(agent));
             }
             Input::Calls(reports) => self.take_reports(now_ms, reports),
-            Input::Rows(news) => self.take_rows(now_ms, &news),
-            Input::Agent(agent, change) => self.add_edit(now_ms, agent, Edit::Wish(change)),
+            Input::Rows(updates) => self.take_rows(now_ms, &updates),
+            Input::Agent(agent, change) => self.add_edit(now_ms, agent, Edit::Requested(change)),
             Input::Agents(report) => self.take_agents(now_ms, report),
             Input::Vanished(calls) => {
                 for call in calls {
@@ -182,8 +182,8 @@ impl Dispatcher {
         }
     }
 
-    fn take_rows(&mut self, now_ms: u64, news: &RowNews) {
-        for key in self.table.take(news) {
+    fn take_rows(&mut self, now_ms: u64, updates: &RowUpdates) {
+        for key in self.table.take(updates) {
             match &key {
                 RowKey::Caller(call) => {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
@@ -198,7 +198,7 @@ impl Dispatcher {
             }
             self.dirty.insert(key);
         }
-        for (name, is_applied) in &news.written {
+        for (name, is_applied) in &updates.written {
             self.written(name, *is_applied);
         }
     }

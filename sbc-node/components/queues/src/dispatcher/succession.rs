@@ -1,6 +1,6 @@
 //! A caller that takes the place of another, by an attended transfer.
 
-use sbc_queue_types::{CallRef, QueueOrder, QueueOutcome};
+use sbc_queue_types::{CallRef, QueueCommand, QueueOutcome};
 
 use super::Dispatcher;
 use super::calls::EndedCall;
@@ -19,15 +19,15 @@ pub(super) struct Succession {
 }
 
 impl Dispatcher {
-    /// Gives a new row the place of the call that it succeeds. If that row has gone already, the time of the
-    /// arrival stands for the place.
-    pub(super) fn inherit_place(&self, row: &mut CallerRow) {
+    /// Gives a new row the position of the call that it succeeds. If that row has gone already, the time of the
+    /// arrival stands for the position.
+    pub(super) fn inherit_position(&self, row: &mut CallerRow) {
         if let Some(former) = row.succeeds.and_then(|former| self.table.caller(former)) {
             row.since_ms = former.since_ms;
             row.priority = row.priority.max(former.priority);
             // A PBX may consult with the caller's number, and the agents then see the same caller again.
             if former.caller == row.caller {
-                row.standing.inherit_misses(&former.standing);
+                row.eligibility.inherit_misses(&former.eligibility);
             }
         }
     }
@@ -48,20 +48,20 @@ impl Dispatcher {
         });
     }
 
-    /// Frees the place and the agent of the caller `former`, if it has a successor. The node of the transfer
+    /// Frees the position and the agent of the caller `former`, if it has a successor. The node of the transfer
     /// cannot reach a call of another node, so each node ends its own. Runs when the row or the call changes.
     pub(super) fn give_way(&mut self, now_ms: u64, former: CallRef) {
         let Some(&Succession { successor, .. }) = self.successions.get(&former) else { return };
         if self.caller(former).is_some_and(|caller| !caller.is_hung_up()) {
             self.change_claim(former, |caller| caller.end_wait(now_ms, QueueOutcome::Transferred));
-            self.out.push_back(Output::Order(former, QueueOrder::GiveWay));
+            self.out.push_back(Output::Command(former, QueueCommand::GiveWay));
         } else if self.calls.contains_key(&successor) && !self.calls.contains_key(&former) {
             self.ended.insert(former, EndedCall::everywhere(now_ms));
         }
         // An agent that has answered the transferor a moment too late would wait for the caller in vain.
         for (call, local) in &mut self.calls {
             if local.ended_wait.take_if(|wait| *wait == former).is_some() {
-                self.out.push_back(Output::Order(*call, QueueOrder::GiveWay));
+                self.out.push_back(Output::Command(*call, QueueCommand::GiveWay));
             }
         }
         self.mark_rows_of(former);

@@ -103,9 +103,9 @@ impl Dispatcher {
         let queues = self.plan.queues_of(agent);
         let absence = self.absent.get(agent).copied();
         let state = next.state(now_ms, queues, absence);
-        let is_news =
+        let is_new =
             state != row.state(now_ms, queues, absence) && self.plan.agent(agent).is_some();
-        let event = is_news.then(|| QueueEvent::Agent { agent: agent.clone(), state });
+        let event = is_new.then(|| QueueEvent::Agent { agent: agent.clone(), state });
         next.version = next.version.wrapping_add(1);
         let open = OpenWrite { edits, event, ..OpenWrite::default() };
         let write = self.table.agent_rows.swap(agent, Some(&next));

@@ -14,13 +14,13 @@ fn replace_first_node(two: &mut Two) {
     two.nodes[0] = Dispatcher::new(7);
     two.configure(&["a"], 10);
     let changes = two.rows.rows().map(|(name, value)| (name.into(), Some(value.clone()))).collect();
-    two.tell(0, Input::Rows(RowNews { changes, are_all: true, written: Vec::new() }));
+    two.tell(0, Input::Rows(RowUpdates { changes, are_all: true, written: Vec::new() }));
 }
 
 fn assert_made_by(two: &mut Two, node: usize) {
     two.ends_callback(node, CallbackResult::Connected);
     two.pass_s(3);
-    assert!(two.orders.is_empty() && two.nodes.iter().all(Dispatcher::is_idle));
+    assert!(two.commands.is_empty() && two.nodes.iter().all(Dispatcher::is_idle));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_caller_that_returns_before_its_callback_is_adopted_is_not_called_back() {
     assert_eq!(two.offers(), [(2, "a")]);
     two.report(1, 2, CallReport::Over);
     two.pass_s(3);
-    assert!(two.orders.len() == 1 && two.nodes.iter().all(Dispatcher::is_idle));
+    assert!(two.commands.len() == 1 && two.nodes.iter().all(Dispatcher::is_idle));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_first_node_that_makes_calls_again_makes_the_callback_within_a_second() {
         two.makes_calls = [false; 2];
         two.pass_s(1);
         two.ends_callback(0, CallbackResult::NotHere);
-        assert_eq!(two.orders, []);
+        assert_eq!(two.commands, []);
         two.makes_calls[node] = true;
         two.pass_s(1);
         assert_made_by(&mut two, node);
@@ -103,15 +103,15 @@ fn a_callback_that_no_node_can_make_keeps_no_agent_from_the_callers_behind_it_an
     two.report(1, 2, CallReport::Over);
     two.now_ms += 7_200_000;
     two.pass_s(3);
-    assert!(two.orders.len() == 1 && two.nodes.iter().all(Dispatcher::is_idle));
+    assert!(two.commands.len() == 1 && two.nodes.iter().all(Dispatcher::is_idle));
 }
 
 #[test]
 fn a_node_that_makes_calls_again_while_another_adopts_its_callback_calls_no_agent() {
     let mut two = booked();
     two.switch("a", true);
-    let Some((ticket, QueueOrder::CallBack(order))) = two.orders.pop() else { panic!() };
-    two.report(0, ticket, CallReport::CalledBack(order.serial, CallbackResult::NotHere));
+    let Some((ticket, QueueCommand::CallBack(command))) = two.commands.pop() else { panic!() };
+    two.report(0, ticket, CallReport::CalledBack(command.serial, CallbackResult::NotHere));
     two.commit(0);
     // The write that strands the ticket is still open when the claim follows it.
     two.now_ms += 250;

@@ -86,7 +86,7 @@ pub struct AgentSign {
     pub idle_since_ms: u64,
 }
 
-/// A wish of an agent or a supervisor. A login also ends a pause, and the end of a pause the wrap-up.
+/// A request of an agent or a supervisor. A login also ends a pause, and the end of a pause the wrap-up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentChange {
     pub logged_in: Option<bool>,

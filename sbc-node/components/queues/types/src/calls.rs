@@ -1,4 +1,4 @@
-//! The reports of the core about its calls, and the dispatcher's orders and signs for it.
+//! The reports of the core about its calls, and the dispatcher's commands and signs for it.
 //!
 //! A report has the whole state of a call, so a later one replaces an earlier one, and the first report
 //! after a takeover is like any other.
@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use sbc_cdr_words::QueueOutcome;
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, AgentSign, CallbackOrder, CallbackResult, CallerWish, Miss};
+use crate::{Address, AgentSign, CallbackCommand, CallbackResult, CallerRequest, Miss};
 
 /// The number in the id of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,10 +20,10 @@ pub enum CallReport {
     State(CallState),
     /// The call has ended, or concerns no queue and no agent any more.
     Over,
-    /// The call has left this node, and may go on at another; or another call is about to have its place.
+    /// The call has left this node, and may go on at another; or another call is about to have its position.
     /// Its rows stay meanwhile.
     Moved,
-    /// The end of the [`QueueOrder::CallBack`] with this serial, under the number that the order had.
+    /// The end of the [`QueueCommand::CallBack`] with this serial, under the number that the command had.
     CalledBack(u32, CallbackResult),
 }
 
@@ -58,7 +58,7 @@ pub struct WaitingCaller {
     pub queue: Address,
     /// The beginning of the wait. The core gives Unix time, and the runtime converts it for the dispatcher.
     pub since_ms: u64,
-    /// The call whose place it has got by an attended transfer.
+    /// The call whose position it has got by an attended transfer.
     pub succeeds: Option<CallRef>,
     pub caller: Box<str>,
     pub dialled: Box<str>,
@@ -66,16 +66,16 @@ pub struct WaitingCaller {
     pub parker: Option<Address>,
     pub takeovers: usize,
     /// Its last key that has a meaning, and the count of such keys on this node.
-    pub wish: Option<(u32, CallerWish)>,
+    pub caller_request: Option<(u32, CallerRequest)>,
     /// The greeting is over, and no other change of the call is under way.
     pub is_free: bool,
-    /// The last [`QueueOrder::Call`] that has failed.
+    /// The last [`QueueCommand::Call`] that has failed.
     pub failed: Option<(u32, Miss)>,
 }
 
-/// An order of the dispatcher for a call.
+/// A command of the dispatcher for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QueueOrder {
+pub enum QueueCommand {
     /// Calls a party in the name of the queue. Once it answers, it takes the queue's place in the call.
     Call {
         /// Repeated in [`WaitingCaller::failed`].
@@ -89,12 +89,12 @@ pub enum QueueOrder {
     Announce(Arc<str>),
     /// Ends the call to an agent that rings, which then fails as [`Miss::NotCalled`].
     Withdraw,
-    /// The caller first hears the sound for this outcome, if it has one. A second order does not wait for that.
+    /// The caller first hears the sound for this outcome, if it has one. A second command does not wait for that.
     HangUp(QueueOutcome),
-    /// Ends the call of a transferor whose place another caller has now, also if an agent has just answered it.
+    /// Ends the call of a transferor whose position another caller has now, also if an agent has just answered it.
     GiveWay,
     /// Its number is that of no call, and any shard may carry it out.
-    CallBack(Box<CallbackOrder>),
+    CallBack(Box<CallbackCommand>),
     /// Ends the calls of the `CallBack` with this number, unless the caller has answered. It goes to the same
     /// shard.
     CallOff,

@@ -12,7 +12,7 @@ pub struct LeaveKey {
     pub to: Address,
 }
 
-/// A key by which the caller keeps its place without a call, and is called back at its turn.
+/// A key by which the caller keeps its position without a call, and is called back at its turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallbackKey {
     pub key: char,
@@ -43,7 +43,7 @@ impl CallbackKey {
 
 /// The meaning of a key that a waiting caller has pressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CallerWish {
+pub enum CallerRequest {
     Leave,
     /// `None` if its number is withheld, or if the queue may not call that number.
     CallBack(Option<Address>),
@@ -51,7 +51,7 @@ pub enum CallerWish {
 
 /// One attempt of a callback. The agent rings first, and the caller once the agent has answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CallbackOrder {
+pub struct CallbackCommand {
     /// Repeated in the report of its end.
     pub serial: u32,
     pub queue: Address,

@@ -51,7 +51,7 @@ pub enum AgentOrder {
     Listed,
 }
 
-/// The fate of callers while no agent of their queue is present.
+/// The handling of callers while no agent of their queue is present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WithoutAgents {
@@ -60,7 +60,7 @@ pub enum WithoutAgents {
     Fallback,
 }
 
-/// A queue, or a park slot, which is a queue of one place without agents.
+/// A queue, or a park slot, which is a queue for one caller without agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
     pub is_slot: bool,

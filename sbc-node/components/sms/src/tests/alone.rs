@@ -1,4 +1,4 @@
-//! One gateway between a scripted centre and the rows in memory. `rusmpp` reads and writes the centre's PDUs.
+//! One gateway between a scripted SMSC and the rows in memory. `rusmpp` reads and writes the SMSC's PDUs.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use rusmpp::encode::{Encode as _, Length as _};
 use rusmpp::pdus::{BindTransceiverResp, DeliverSm, SubmitSm, SubmitSmResp};
 use rusmpp::types::OctetString;
 use rusmpp::{Command, CommandStatus, Pdu};
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_contract::sip::{self, Limits, parse};
-use sbc_contract::{Cdr, TEXT_SENDER_HEADER, TextFate, TextSender, WallClock};
+use sbc_contract::{Cdr, DeliveryStatus, TEXT_SENDER_HEADER, TextSender, WallClock};
 use sbc_runtime::text_credit::TextCharge;
-use sbc_table::{Memory, RowNews, Terms, Write};
+use sbc_table::{Memory, RowUpdates, Terms, Write};
 
 use super::{MOBILE, config, start};
-use crate::{Gateway, Input, Line, Origin, Output, Standing};
+use crate::{Gateway, Input, Line, NodeMembership, Origin, Output};
 
 pub(super) struct Alone {
     pub(super) gateway: Gateway,
@@ -28,7 +28,7 @@ pub(super) struct Alone {
     pub(super) fails_writes: bool,
     pub(super) unconfirmed: Vec<Write>,
     pub(super) sent: Vec<Command>,
-    /// The line on which the centre writes.
+    /// The line on which the SMSC writes.
     pub(super) line: Line,
     pub(super) sender: TextSender,
     pub(super) responses: Vec<u16>,
@@ -49,7 +49,7 @@ impl Alone {
         Alone::with(config())
     }
 
-    pub(super) fn with(config: CentreConfig) -> Alone {
+    pub(super) fn with(config: SmscConfig) -> Alone {
         let now = start();
         let (memory, stored, sent, responses, requests, records, debits, refunds) =
             Default::default();
@@ -85,15 +85,15 @@ impl Alone {
     }
 
     pub(super) fn run(&mut self, input: Option<Input>) {
-        let standing = Standing { has_lease: true, live_nodes: Vec::new() };
+        let membership = NodeMembership { has_lease: true, live_nodes: Vec::new() };
         let mut inputs = Vec::from_iter(input);
         loop {
-            self.gateway.handle(self.now, &standing, inputs.drain(..));
+            self.gateway.handle(self.now, &membership, inputs.drain(..));
             while let Some(output) = self.gateway.poll() {
                 inputs.extend(self.carry_out(output));
             }
-            let news = self.memory.news(0);
-            inputs.extend((!news.is_empty()).then_some(Input::Rows(news)));
+            let updates = self.memory.updates(0);
+            inputs.extend((!updates.is_empty()).then_some(Input::Rows(updates)));
             if inputs.is_empty() {
                 return;
             }
@@ -105,7 +105,7 @@ impl Alone {
             Output::Write(write) if self.fails_writes => {
                 self.unconfirmed.push(write.clone());
                 let written = vec![(write.name, false)];
-                return Some(Input::Rows(RowNews { written, ..RowNews::default() }));
+                return Some(Input::Rows(RowUpdates { written, ..RowUpdates::default() }));
             }
             Output::Write(write) => {
                 let value = write.value.as_deref().map(String::from_utf8_lossy);
@@ -139,8 +139,8 @@ impl Alone {
     pub(super) fn put(&mut self, name: &str, value: &str) {
         let (name, value) = (name.to_owned(), Some(value.to_owned().into()));
         self.memory.write(0, Write { name, value, terms: Terms::Always { lifetime: None } });
-        let news = RowNews { written: Vec::new(), ..self.memory.news(0) };
-        self.run(Some(Input::Rows(news)));
+        let updates = RowUpdates { written: Vec::new(), ..self.memory.updates(0) };
+        self.run(Some(Input::Rows(updates)));
     }
 
     pub(super) fn pass_s(&mut self, seconds: u64) {
@@ -149,7 +149,7 @@ impl Alone {
         self.run(None);
     }
 
-    /// Lets time pass while the centre answers each `enquire_link`.
+    /// Lets time pass while the SMSC answers each `enquire_link`.
     pub(super) fn live_s(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.pass_s(1);
@@ -230,8 +230,8 @@ impl Alone {
     }
 
     /// The fate and the parts to bill of each record.
-    pub(super) fn fates(&self) -> Vec<(TextFate, u32)> {
+    pub(super) fn fates(&self) -> Vec<(DeliveryStatus, u32)> {
         let texts = self.records.iter().filter_map(|cdr| cdr.billing.sms.as_ref());
-        texts.map(|text| (text.fate, text.parts)).collect()
+        texts.map(|text| (text.delivery_status, text.parts)).collect()
     }
 }

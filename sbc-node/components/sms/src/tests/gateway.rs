@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rusmpp::pdus::{BindTransceiverResp, DeliverSm};
 use rusmpp::{Command, CommandStatus, Pdu};
-use sbc_table::{RowNews, Terms, Write};
+use sbc_table::{RowUpdates, Terms, Write};
 
 use super::MOBILE;
 use super::alone::{Alone, encode};
@@ -34,7 +34,7 @@ fn a_retransmitted_message_is_stored_once_and_a_full_folder_refuses_more() {
     alone.write(1, MOBILE, "hi");
     assert_eq!((alone.gateway.status().waiting_out, &alone.responses[..]), (1, &[202, 202][..]));
     let changes = (1..10_000).map(|n| (format!("sms/out/127.128.0.1/{n}"), Some("?".into())));
-    alone.run(Some(Input::Rows(RowNews { changes: changes.collect(), ..Default::default() })));
+    alone.run(Some(Input::Rows(RowUpdates { changes: changes.collect(), ..Default::default() })));
     alone.write(2, MOBILE, "hi");
     assert_eq!(alone.responses, [202, 202, 503]);
 }
@@ -106,7 +106,7 @@ fn a_text_for_a_busy_or_silent_user_is_sent_again_and_keeps_its_order() {
 }
 
 #[test]
-fn a_silent_centre_loses_the_bind_with_growing_pauses_and_a_stop_releases_it() {
+fn a_silent_smsc_loses_the_bind_with_growing_pauses_and_a_stop_releases_it() {
     let mut alone = Alone::new();
     for pause_s in [1, 2, 4] {
         alone.pass_s(20);
@@ -146,7 +146,7 @@ fn the_rows_of_an_earlier_release_are_finished() {
         );
     }
     // The gateway gets these rows without the ends of their writes.
-    alone.memory.news(0);
+    alone.memory.updates(0);
     alone.memory.rewind();
     alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
     alone.take("x");
@@ -168,7 +168,7 @@ fn a_deletion_that_fails_is_repeated_without_the_message() {
 }
 
 #[test]
-fn overdue_texts_do_not_hold_up_those_of_the_centre() {
+fn overdue_texts_do_not_hold_up_those_of_the_smsc() {
     let mut alone = Alone::new();
     (0..9).for_each(|n| alone.write(n, &format!("+491510000{n}"), "hi"));
     alone.now.unix_ms += 25 * 3_600_000;

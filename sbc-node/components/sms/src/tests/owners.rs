@@ -1,11 +1,11 @@
 //! The records, the credit and the share of a text's owner.
 
 use rusmpp::CommandStatus;
-use sbc_config::interconnect::CentreConfig;
-use sbc_contract::TextFate::*;
+use sbc_config::interconnect::SmscConfig;
+use sbc_contract::DeliveryStatus::*;
 use sbc_contract::consult::Payer;
 use sbc_runtime::text_credit::TextDebit;
-use sbc_table::RowNews;
+use sbc_table::RowUpdates;
 
 use super::alone::Alone;
 use super::{MOBILE, config};
@@ -78,7 +78,7 @@ fn a_text_that_is_not_stored_in_time_costs_nothing_and_a_late_write_does_not_kee
 
 #[test]
 fn a_sender_has_so_many_parts_a_day() {
-    let mut alone = Alone::with(CentreConfig { max_per_day: Some(2), ..config() });
+    let mut alone = Alone::with(SmscConfig { max_per_day: Some(2), ..config() });
     alone.write(1, MOBILE, &"a".repeat(161));
     alone.write(2, MOBILE, "hi");
     alone.sender.user = "11@a.example".to_owned();
@@ -88,10 +88,10 @@ fn a_sender_has_so_many_parts_a_day() {
 
 #[test]
 fn a_tenant_with_a_backlog_takes_neither_the_room_nor_the_turn_of_another() {
-    let mut alone = Alone::with(CentreConfig { window: 1, ..config() });
+    let mut alone = Alone::with(SmscConfig { window: 1, ..config() });
     let row = r#"{"from":"1","to":"2","text":"offer","owner":{"tenant":"a.example"}}"#;
     let changes = (0..8_000).map(|n| (format!("sms/out/127.128.0.1/0-{n} {n}"), Some(row.into())));
-    alone.run(Some(Input::Rows(RowNews { changes: changes.collect(), ..Default::default() })));
+    alone.run(Some(Input::Rows(RowUpdates { changes: changes.collect(), ..Default::default() })));
     for (branch, tenant) in ["a.example", "b.example"].into_iter().enumerate() {
         alone.sender.tenant = tenant.to_owned();
         alone.write(branch, MOBILE, "code");
@@ -108,7 +108,7 @@ fn an_erased_text_is_not_written_again() {
     alone.write(1, MOBILE, &"a".repeat(161));
     let name = alone.stored.pop().unwrap().split(" = ").next().unwrap().to_owned();
     alone.stored.clear();
-    alone.run(Some(Input::Rows(RowNews { changes: vec![(name, None)], ..Default::default() })));
+    alone.run(Some(Input::Rows(RowUpdates { changes: vec![(name, None)], ..Default::default() })));
     alone.take("x");
     assert!(alone.stored.is_empty() && alone.sent.is_empty() && alone.is_connected);
 }

@@ -1,37 +1,37 @@
-//! The reports that the receipts of a centre cause.
+//! The reports that the receipts of an SMSC cause.
 
 use sbc_table::{Memory, Write};
 
 use super::{MOBILE, config, start};
-use crate::folders::{Folders, Step, Verdict};
-use crate::letter::Outgoing;
 use crate::receipt::{PartOutcome, Receipt, Share};
+use crate::shared::{SharedState, Step, Verdict};
+use crate::short_message::Outgoing;
 use crate::writes::Batch;
 
-struct Centre {
-    folders: Folders,
+struct Smsc {
+    shared: SharedState,
     memory: Memory,
 }
 
-impl Centre {
-    fn new() -> Centre {
-        Centre { folders: Folders::new(config(), 1, start(), 1), memory: Memory::default() }
+impl Smsc {
+    fn new() -> Smsc {
+        Smsc { shared: SharedState::new(config(), 1, start(), 1), memory: Memory::default() }
     }
 
     /// Takes one step, with all its writes.
-    fn step<T>(&mut self, step: impl FnOnce(&mut Folders, &mut Batch) -> T) -> T {
+    fn step<T>(&mut self, step: impl FnOnce(&mut SharedState, &mut Batch) -> T) -> T {
         let mut batch = Batch::default();
-        let result = step(&mut self.folders, &mut batch);
-        self.folders.writes.begin(Step::Desk, batch);
-        while let Some(write) = self.folders.writes.poll() {
+        let result = step(&mut self.shared, &mut batch);
+        self.shared.writes.begin(Step::Desk, batch);
+        while let Some(write) = self.shared.writes.poll() {
             self.memory.write(0, write);
-            self.folders.take(&self.memory.news(0));
+            self.shared.take(&self.memory.updates(0));
         }
         result
     }
 
     fn await_receipt(&mut self, message: &Outgoing, id: &str, share: Share) {
-        self.step(|folders, batch| folders.await_receipt(batch, message, id, share));
+        self.step(|shared, batch| shared.await_receipt(batch, message, id, share));
     }
 }
 
@@ -45,30 +45,27 @@ fn share(text: &str, numbers: &[usize], total: usize) -> Share {
 }
 
 /// Submits a text of one part for each id. The text is the id.
-fn submit(centre: &mut Centre, ids: &str, to: &str) {
+fn submit(smsc: &mut Smsc, ids: &str, to: &str) {
     for id in ids.split(' ') {
-        centre.await_receipt(&message(id, to), id, share(id, &[1], 1));
+        smsc.await_receipt(&message(id, to), id, share(id, &[1], 1));
     }
 }
 
 /// The reports that a receipt from [`MOBILE`] causes.
-fn reports(centre: &mut Centre, id: &str, is_delivered: bool) -> Vec<String> {
+fn reports(smsc: &mut Smsc, id: &str, is_delivered: bool) -> Vec<String> {
     let ids = [None, Some(id.to_owned())];
     let addresses = ["015100001".to_owned(), String::new()];
     let receipt = Receipt { ids, is_delivered, addresses, ..Receipt::default() };
-    assert_eq!(
-        centre.step(|folders, batch| folders.take_receipt(batch, &receipt)),
-        Verdict::Stored
-    );
-    for key in Vec::from_iter(centre.folders.unmatched.keys_from("").map(str::to_owned)) {
-        centre.step(|folders, batch| folders.retry_receipt(batch, &key));
+    assert_eq!(smsc.step(|shared, batch| shared.take_receipt(batch, &receipt)), Verdict::Stored);
+    for key in Vec::from_iter(smsc.shared.unmatched.keys_from("").map(str::to_owned)) {
+        smsc.step(|shared, batch| shared.retry_receipt(batch, &key));
     }
-    take_reports(centre)
+    take_reports(smsc)
 }
 
-fn take_reports(centre: &mut Centre) -> Vec<String> {
-    centre.step(|folders, batch| {
-        let reports = &folders.reports.rows;
+fn take_reports(smsc: &mut Smsc) -> Vec<String> {
+    smsc.step(|shared, batch| {
+        let reports = &shared.reports.rows;
         reports.keys_from("").for_each(|key| batch.push(reports.delete(key)));
         reports.rows().map(|(_, report)| report.0.body).collect()
     })
@@ -78,7 +75,7 @@ const NONE: [&str; 0] = [];
 
 #[test]
 fn an_id_is_found_in_any_base_case_and_width() {
-    let centre = &mut Centre::new();
+    let smsc = &mut Smsc::new();
     for (given, named) in [
         ("39f99dd5", "0972660181"),
         ("00B8BE19", "b8be19"),
@@ -87,21 +84,21 @@ fn an_id_is_found_in_any_base_case_and_width() {
         ("1ffffffffffffffff", "36893488147419103231"),
         ("0", "000"),
     ] {
-        submit(centre, given, MOBILE);
-        assert_eq!(reports(centre, named, true), [format!("Delivered: {given}")]);
+        submit(smsc, given, MOBILE);
+        assert_eq!(reports(smsc, named, true), [format!("Delivered: {given}")]);
     }
 }
 
 #[test]
-fn an_id_that_fits_two_messages_waits_until_the_centre_has_shown_its_base() {
+fn an_id_that_fits_two_messages_waits_until_the_smsc_has_shown_its_base() {
     for (proof, wanted) in
         [("11", ["Delivered: b", "Not delivered: a"]), ("b", ["Delivered: b", "Not delivered: 10"])]
     {
-        let centre = &mut Centre::new();
-        submit(centre, "a b 10", MOBILE);
-        assert_eq!(reports(centre, "10", false), NONE);
-        assert_eq!(reports(centre, proof, true), wanted);
-        assert_eq!(reports(centre, "10", false), NONE, "a repetition");
+        let smsc = &mut Smsc::new();
+        submit(smsc, "a b 10", MOBILE);
+        assert_eq!(reports(smsc, "10", false), NONE);
+        assert_eq!(reports(smsc, proof, true), wanted);
+        assert_eq!(reports(smsc, "10", false), NONE, "a repetition");
     }
 }
 
@@ -114,30 +111,30 @@ fn the_recipient_and_the_form_of_an_id_decide_between_messages() {
         ("000a 0010", "b", "0010", "0010"),
         ("10 16 22", "17", "16", "16"),
     ] {
-        let centre = &mut Centre::new();
-        submit(centre, ours, MOBILE);
-        submit(centre, others, "+4915100002");
-        assert_eq!(reports(centre, named, true), [format!("Delivered: {wanted}")]);
+        let smsc = &mut Smsc::new();
+        submit(smsc, ours, MOBILE);
+        submit(smsc, others, "+4915100002");
+        assert_eq!(reports(smsc, named, true), [format!("Delivered: {wanted}")]);
     }
 }
 
 #[test]
 fn an_unknown_id_does_not_find_the_text_for_another_recipient_by_another_base() {
-    let centre = &mut Centre::new();
-    submit(centre, "a", "+4915100002");
-    assert_eq!(reports(centre, "10", false), NONE);
+    let smsc = &mut Smsc::new();
+    submit(smsc, "a", "+4915100002");
+    assert_eq!(reports(smsc, "10", false), NONE);
 }
 
 #[test]
 fn the_addresses_decide_between_messages_with_one_id() {
-    let centre = &mut Centre::new();
+    let smsc = &mut Smsc::new();
     let id = "a-long-id";
     for (text, to) in [("1 other", "+4915100002"), ("2 ours", MOBILE), ("3 other", "+4915100003")] {
-        centre.await_receipt(&message(text, to), id, share(text, &[1], 1));
+        smsc.await_receipt(&message(text, to), id, share(text, &[1], 1));
     }
-    assert_eq!(reports(centre, id, false), ["Not delivered: 2 ours"]);
-    assert_eq!(reports(centre, id, false), NONE, "a repetition");
-    assert_eq!(centre.folders.submitted.len(), 2);
+    assert_eq!(reports(smsc, id, false), ["Not delivered: 2 ours"]);
+    assert_eq!(reports(smsc, id, false), NONE, "a repetition");
+    assert_eq!(smsc.shared.submitted.len(), 2);
 }
 
 #[test]
@@ -147,42 +144,42 @@ fn a_long_text_is_delivered_with_its_last_part_and_fails_with_its_first() {
         ([true, false, true], ["", "Not delivered: long", ""]),
         ([false, true, false], ["Not delivered: long", "", ""]),
     ] {
-        let centre = &mut Centre::new();
+        let smsc = &mut Smsc::new();
         for (number, id) in [(1, "x"), (2, "y"), (3, "z"), (4, "z")] {
-            centre.await_receipt(&message("long", MOBILE), id, share("t", &[number], 4));
+            smsc.await_receipt(&message("long", MOBILE), id, share("t", &[number], 4));
         }
         for ((id, is_delivered), wanted) in ["z", "x", "y"].into_iter().zip(states).zip(wanted) {
-            assert_eq!(reports(centre, id, is_delivered).concat(), wanted);
+            assert_eq!(reports(smsc, id, is_delivered).concat(), wanted);
         }
-        assert_eq!(centre.folders.tallies.len(), 0);
+        assert_eq!(smsc.shared.tallies.len(), 0);
     }
 }
 
 #[test]
 fn a_text_whose_second_part_is_refused_fails_once() {
-    let centre = &mut Centre::new();
+    let smsc = &mut Smsc::new();
     let long = message("long", MOBILE);
-    centre.await_receipt(&long, "x", share("t", &[1], 3));
-    centre.step(|folders, batch| {
-        folders.settle(batch, &long, &share("t", &[2, 3], 3), PartOutcome::Failed)
+    smsc.await_receipt(&long, "x", share("t", &[1], 3));
+    smsc.step(|shared, batch| {
+        shared.settle(batch, &long, &share("t", &[2, 3], 3), PartOutcome::Failed)
     });
-    assert_eq!(take_reports(centre), ["Not delivered: long"]);
-    assert_eq!(reports(centre, "x", false), NONE);
+    assert_eq!(take_reports(smsc), ["Not delivered: long"]);
+    assert_eq!(reports(smsc, "x", false), NONE);
 }
 
 #[test]
 fn a_row_that_names_no_sender_gets_a_receipt_without_its_text() {
-    let centre = &mut Centre::new();
+    let smsc = &mut Smsc::new();
     let row = r#"{"from":"+493055510","to":"+4915100001","text":"secret","imdn":null,"reference":7,"parts_sent":1}"#;
-    centre.step(|folders, batch| {
-        batch.push(Write { value: Some(row.into()), ..folders.submitted.delete("ff") })
+    smsc.step(|shared, batch| {
+        batch.push(Write { value: Some(row.into()), ..shared.submitted.delete("ff") })
     });
-    assert_eq!(reports(centre, "0255", false), ["Not delivered"]);
+    assert_eq!(reports(smsc, "0255", false), ["Not delivered"]);
 }
 
 #[test]
 fn a_key_of_an_earlier_release_has_a_time_without_an_offset() {
-    let folders = Centre::new().folders;
-    assert_eq!(folders.age_ms("0000000008000-000001-2 +49301"), Some(1_000));
-    assert_eq!(folders.age_ms("0000000008000-000001-2@-570 +49301"), Some(500));
+    let shared = Smsc::new().shared;
+    assert_eq!(shared.age_ms("0000000008000-000001-2 +49301"), Some(1_000));
+    assert_eq!(shared.age_ms("0000000008000-000001-2@-570 +49301"), Some(500));
 }

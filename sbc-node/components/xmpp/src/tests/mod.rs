@@ -13,7 +13,7 @@ use sbc_contract::net::InterfaceId;
 use sbc_contract::sip::{self, HeaderName, Limits, Message, parse, validate};
 use sbc_runtime::ports::{Origin, flow_of};
 use sbc_stream::ConnectionEvent;
-use sbc_table::{Memory, RowNews, Standing};
+use sbc_table::{Memory, NodeMembership, RowUpdates};
 
 use crate::contract::{Input, Output, Status, Turn};
 use crate::fuzz::{GREETING, config};
@@ -35,7 +35,7 @@ enum Server {
 
 struct Node {
     gateway: Gateway,
-    news: RowNews,
+    updates: RowUpdates,
     inputs: Vec<Input>,
     has_lease: bool,
     is_draining: bool,
@@ -62,7 +62,7 @@ impl World {
         let began = Instant::now();
         let node = |id| Node {
             gateway: Gateway::new(config(), id, began, id),
-            news: RowNews::default(),
+            updates: RowUpdates::default(),
             inputs: Vec::new(),
             has_lease: true,
             is_draining: false,
@@ -123,7 +123,7 @@ impl World {
             for index in 0..self.nodes.len() {
                 self.turn(index);
             }
-            if self.nodes.iter().flatten().all(|it| it.inputs.is_empty() && it.news.is_empty()) {
+            if self.nodes.iter().flatten().all(|it| it.inputs.is_empty() && it.updates.is_empty()) {
                 return;
             }
         }
@@ -132,12 +132,12 @@ impl World {
 
     /// Gives the changes of the rows to all nodes, and the end of a write to its writer.
     fn spread(&mut self, writer: Option<usize>) {
-        let news = self.rows.news(self.now_ms);
+        let updates = self.rows.updates(self.now_ms);
         for node in self.nodes.iter_mut().flatten() {
-            node.news.changes.extend(news.changes.clone());
+            node.updates.changes.extend(updates.changes.clone());
         }
         if let Some(writer) = writer {
-            self.node(writer).news.written.extend(news.written);
+            self.node(writer).updates.written.extend(updates.written);
         }
     }
 
@@ -146,9 +146,13 @@ impl World {
         let live_nodes = live.map(|(id, _)| id).collect();
         let now = WallClock::new(self.began + Duration::from_millis(self.now_ms), self.now_ms);
         let Some(node) = &mut self.nodes[index] else { return };
-        let standing = &Standing { has_lease: node.has_lease, live_nodes };
-        let turn =
-            Turn { now, standing, is_draining: node.is_draining, news: &take(&mut node.news) };
+        let membership = &NodeMembership { has_lease: node.has_lease, live_nodes };
+        let turn = Turn {
+            now,
+            membership,
+            is_draining: node.is_draining,
+            updates: &take(&mut node.updates),
+        };
         node.gateway.handle(&turn, take(&mut node.inputs));
         while let Some(output) = self.node(index).gateway.poll() {
             self.carry_out(index, output);
@@ -158,7 +162,7 @@ impl World {
     fn carry_out(&mut self, index: usize, output: Output) {
         let data = match output {
             Output::Write(write) if !self.node(index).has_lease => {
-                return self.node(index).news.written.push((write.name, false));
+                return self.node(index).updates.written.push((write.name, false));
             }
             Output::Write(write) => {
                 assert!(write.name.len() <= 128, "the log refuses {}", write.name);

@@ -127,16 +127,17 @@ fn cluster_timing(cx: &mut Context<'_>, raw: &raw::Cluster) -> Timing {
         election: cx.span(raw.election.as_ref(), default.election.max(heartbeat * 4)),
         propose: raw.commit_wait.map_or(default.propose, |s| s.0),
     };
-    let place = |value: &Option<Spanned<Span>>| value.as_ref().map_or(0..0, Spanned::span);
+    let location = |value: &Option<Spanned<Span>>| value.as_ref().map_or(0..0, Spanned::span);
     if lease < heartbeat * 3 {
-        let span = if raw.lease.is_some() { place(&raw.lease) } else { place(&raw.heartbeat) };
+        let span =
+            if raw.lease.is_some() { location(&raw.lease) } else { location(&raw.heartbeat) };
         cx.problem(span, "the lease is shorter than three heartbeats");
     }
     if timing.handover <= lease {
-        cx.problem(place(&raw.handover), "the handover delay is not longer than the lease");
+        cx.problem(location(&raw.handover), "the handover delay is not longer than the lease");
     }
     if timing.election < heartbeat * 2 {
-        cx.problem(place(&raw.election), "the election timeout is shorter than two heartbeats");
+        cx.problem(location(&raw.election), "the election timeout is shorter than two heartbeats");
     }
     timing
 }

@@ -76,7 +76,7 @@ impl Context<'_> {
         self.secret_classes.contains(class)
     }
 
-    /// A problem at a place, without reporting it.
+    /// A problem at a location, without reporting it.
     pub(crate) fn at(&self, span: &Range<usize>, message: impl Into<String>) -> Problem {
         self.lines.problem(span.start, message.into())
     }

@@ -35,8 +35,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// `path` is the dotted key path, `place` the same path in words.
-    fn table(&mut self, table: &Table, form: &Form, path: &str, place: &str) {
+    /// `path` is the dotted key path, `location` the same path in words.
+    fn table(&mut self, table: &Table, form: &Form, path: &str, location: &str) {
         for (key, value) in table {
             let Some(form @ (Form::Path | Form::List(_) | Form::Table(_) | Form::Names(_))) =
                 form.key(key)
@@ -44,26 +44,28 @@ impl Search<'_> {
                 continue;
             };
             let path = machine::below(path, key);
-            let place = if place.is_empty() { key.clone() } else { format!("{place} {key}") };
+            let location =
+                if location.is_empty() { key.clone() } else { format!("{location} {key}") };
             match value {
                 _ if COMPARED.contains(&path.as_str()) => {}
-                _ if form.is_path() => self.files(value, &place),
-                Value::Table(inner) => self.table(inner, form, &path, &place),
+                _ if form.is_path() => self.files(value, &location),
+                Value::Table(inner) => self.table(inner, form, &path, &location),
                 _ => {
                     for item in named(Some(value), &path) {
                         let Some(inner) = item.table.as_table() else { break };
-                        self.table(inner, form, &path, &format!("{place} {}", item.label));
+                        self.table(inner, form, &path, &format!("{location} {}", item.label));
                     }
                 }
             }
         }
     }
 
-    fn files(&mut self, paths: &Value, place: &str) {
+    fn files(&mut self, paths: &Value, location: &str) {
         for file in as_list(paths).iter().filter_map(Value::as_str) {
             if self.old.file_digests.differ_in(&self.new.file_digests, Path::new(file)) {
-                let (place, what) = (format!("{place} \"{file}\""), "content changed".to_owned());
-                self.changes.push(Change { place, what, restart: false });
+                let (location, what) =
+                    (format!("{location} \"{file}\""), "content changed".to_owned());
+                self.changes.push(Change { location, what, restart: false });
             }
         }
     }

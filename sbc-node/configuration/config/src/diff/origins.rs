@@ -1,6 +1,6 @@
 //! Finds the item of an old list that each item of a new list continues.
 //!
-//! An item with a name continues the one of that name. The place of any other changes with each
+//! An item with a name continues the one of that name. The position of any other changes with each
 //! insertion before it, so it continues an equal item, or else a similar one behind the same neighbour.
 
 use std::collections::{HashMap, VecDeque};
@@ -11,7 +11,7 @@ use toml::Value;
 const COMPARISONS_MAX: usize = 10_000;
 
 pub(super) struct Item<'v> {
-    /// Its name, or its place.
+    /// Its name, or its position.
     pub(super) label: String,
     pub(super) has_name: bool,
     pub(super) table: &'v Value,

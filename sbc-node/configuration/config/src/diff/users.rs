@@ -30,7 +30,7 @@ fn outdated_passwords(old: &Config, new: &Config) -> Option<Change> {
         "passwords that were stored for the realm \"{former}\" do not work in \"{realm}\": add \
          realm = \"{former}\" to [registrar] to keep them, or add the users and their passwords again"
     );
-    Some(Change { place: "users".to_owned(), what, restart: false })
+    Some(Change { location: "users".to_owned(), what, restart: false })
 }
 
 /// One line for each editable `[[user]]` that is added, changed or deleted, although the cluster has replaced it.
@@ -47,8 +47,8 @@ fn overridden_edits(old: &Config, new: &Config) -> Vec<Change> {
     for user in before.shared.iter() {
         let (name, realm) = (&user.name, &user.realm);
         if edited.contains(&(name, realm)) && !after.is_fixed(name, realm) {
-            let place = format!("user \"{}\"", before.key(name, realm));
-            changes.push(Change { place, what: what.to_owned(), restart: false });
+            let location = format!("user \"{}\"", before.key(name, realm));
+            changes.push(Change { location, what: what.to_owned(), restart: false });
         }
     }
     changes
@@ -93,9 +93,10 @@ fn with_other_aliases<'u>(before: &'u Users, after: &'u Users) -> BTreeSet<&'u s
 }
 
 fn line(tenant: &str, what: &str, names: &[&str]) -> Change {
-    let place = if tenant.is_empty() { "users".to_owned() } else { format!("users of {tenant}") };
+    let location =
+        if tenant.is_empty() { "users".to_owned() } else { format!("users of {tenant}") };
     let (shown, others) = names.split_at(names.len().min(NAMES_MAX));
     let more =
         if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    Change { place, what: format!("{}{more} {what}", shown.join(", ")), restart: false }
+    Change { location, what: format!("{}{more} {what}", shown.join(", ")), restart: false }
 }

@@ -7,9 +7,9 @@ use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 use super::{with_secrets, without_secrets};
 use crate::parse::{self, Lines};
-use crate::place::has_reference;
 use crate::provisioned::from_json;
 use crate::schema::form::items;
+use crate::variables::has_reference;
 use crate::{Document, diff};
 
 /// The keys of an entry, without those that make up its name.

@@ -8,8 +8,8 @@ use std::path::{Component, Path};
 
 use toml::de::DeTable;
 
-use crate::place::has_reference;
 use crate::schema::form::items;
+use crate::variables::has_reference;
 
 /// Sections and keys whose files travel.
 const TRAVELLING: [(&str, &str); 6] = [
@@ -24,7 +24,7 @@ const TRAVELLING: [(&str, &str); 6] = [
 /// The folder of a version for files from outside the directory of the document.
 const OUTSIDE: &str = "outside";
 
-/// The paths of the files that travel with a document, each with its place.
+/// The paths of the files that travel with a document, each with its location.
 pub(crate) fn travelling<'d>(document: &'d DeTable<'_>) -> Vec<(Range<usize>, &'d str)> {
     let mut found = Vec::new();
     for (section, key) in TRAVELLING {

@@ -1,4 +1,4 @@
-//! Joins the documents of a configuration into one, in which each value still has its own place.
+//! Joins the documents of a configuration into one, in which each value still has its own location.
 
 use std::fmt;
 use std::sync::Arc;

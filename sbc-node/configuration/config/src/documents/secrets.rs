@@ -13,14 +13,14 @@ use toml::{Spanned, Value};
 use crate::conceal::conceal;
 use crate::machine::below;
 use crate::parse::{self, Lines};
-use crate::place::is_reference;
 use crate::schema::form::{Form, text_at};
+use crate::variables::is_reference;
 use crate::{Document, Problem, diff};
 
 /// A single value of a document.
 struct Leaf {
     /// Names the value in a way that survives edits of other items: see [`identities`].
-    place: String,
+    location: String,
     span: Range<usize>,
     /// The value, if it is a text.
     written: Option<String>,
@@ -49,12 +49,13 @@ pub fn without_secrets(text: &str) -> String {
 pub fn with_secrets(text: &str, stored: &str) -> Result<String, Vec<Problem>> {
     let known = leaves(stored).unwrap_or_default();
     let secrets = known.iter().filter(|leaf| leaf.is_literal_secret());
-    let secrets: HashMap<&str, &Leaf> = secrets.map(|leaf| (leaf.place.as_str(), leaf)).collect();
+    let secrets: HashMap<&str, &Leaf> =
+        secrets.map(|leaf| (leaf.location.as_str(), leaf)).collect();
     let lines = Lines::new(Document::Shared, text);
     let (mut restored, mut problems) = (Vec::new(), Vec::new());
     for leaf in leaves(text)? {
         let Some(written) = &leaf.written else { continue };
-        match secrets.get(leaf.place.as_str()) {
+        match secrets.get(leaf.location.as_str()) {
             Some(secret) if secret.shown == *written => {
                 restored.push((leaf.span, stored[secret.span.clone()].to_owned()));
             }
@@ -71,7 +72,7 @@ pub fn with_secrets(text: &str, stored: &str) -> Result<String, Vec<Problem>> {
     if problems.is_empty() { Ok(spliced(text, restored)) } else { Err(problems) }
 }
 
-/// The text with other texts at these places, which do not overlap.
+/// The text with other texts at these locations, which do not overlap.
 pub(super) fn spliced(text: &str, mut changes: Vec<(Range<usize>, String)>) -> String {
     changes.sort_by_key(|(span, _)| span.start);
     let mut out = String::with_capacity(text.len());
@@ -95,31 +96,36 @@ fn leaves(text: &str) -> Result<Vec<Leaf>, Vec<Problem>> {
     Ok(found)
 }
 
-fn walk_table(place: &str, written: &DeTable<'_>, shown: &DeTable<'_>, found: &mut Vec<Leaf>) {
+fn walk_table(location: &str, written: &DeTable<'_>, shown: &DeTable<'_>, found: &mut Vec<Leaf>) {
     for ((key, written), shown) in written.iter().zip(shown.values()) {
-        walk(below(place, key.get_ref()), written, shown.get_ref(), found);
+        walk(below(location, key.get_ref()), written, shown.get_ref(), found);
     }
 }
 
-fn walk(place: String, value: &Spanned<DeValue<'_>>, shown: &DeValue<'_>, found: &mut Vec<Leaf>) {
+fn walk(
+    location: String,
+    value: &Spanned<DeValue<'_>>,
+    shown: &DeValue<'_>,
+    found: &mut Vec<Leaf>,
+) {
     match (value.get_ref(), shown) {
         (DeValue::Table(written), DeValue::Table(shown)) => {
-            walk_table(&place, written, shown, found);
+            walk_table(&location, written, shown, found);
         }
         // A table in the place of a secret: all of its values are hidden.
         (DeValue::Table(written), shown) => {
             for (key, inner) in written {
-                walk(below(&place, key.get_ref()), inner, shown, found);
+                walk(below(&location, key.get_ref()), inner, shown, found);
             }
         }
         (DeValue::Array(written), DeValue::Array(shown)) => {
             let items = written.iter().zip(shown.iter());
-            for ((item, shown), identity) in items.zip(identities(&place, shown)) {
-                walk(format!("{place}[{identity}]"), item, shown.get_ref(), found);
+            for ((item, shown), identity) in items.zip(identities(&location, shown)) {
+                walk(format!("{location}[{identity}]"), item, shown.get_ref(), found);
             }
         }
         (written, DeValue::String(shown)) => found.push(Leaf {
-            place,
+            location,
             span: value.span(),
             written: written.as_str().map(str::to_owned),
             shown: shown.to_string(),

@@ -221,5 +221,5 @@ fn pair(part: &Spanned<DeValue<'_>>, all: &Spanned<DeValue<'_>>, to: &mut Vec<(u
 /// count.
 pub fn shared_changes(old: &str, new: &str) -> Vec<String> {
     let read = |text| diff::document(&shared_part(DeTable::parse_recoverable(text).0.into_inner()));
-    diff::places(&read(old), &read(new))
+    diff::locations(&read(old), &read(new))
 }

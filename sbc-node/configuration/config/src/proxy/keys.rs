@@ -86,7 +86,7 @@ fn trunk_obeys(key: &str) -> bool {
     raw::Trunk::in_proxy(key) == Some(InProxy::Obeyed)
 }
 
-/// The keys of an entry that are not obeyed, each with its place and a phrase about it.
+/// The keys of an entry that are not obeyed, each with its location and a phrase about it.
 fn others(entry: &DeTable<'_>, is_obeyed: fn(&str) -> bool) -> Vec<(Range<usize>, String)> {
     // A platform stands for many further keys.
     let has_platform = entry.contains_key("platform");
@@ -112,12 +112,12 @@ pub(super) fn check_interfaces(cx: &mut Context<'_>, file: &raw::File) {
 /// Refuses the keys that only an interface of the proxy can have.
 pub(super) fn check_proxy_keys_of_interfaces(cx: &mut Context<'_>, file: &raw::File) {
     for interface in file.interface.iter().map(Spanned::get_ref) {
-        let place = interface.name.span();
+        let location = interface.name.span();
         if interface.mode == Mode::B2bua && (interface.proxy_cdrs || !interface.aliases.is_empty())
         {
-            cx.problem(place, "aliases and proxy-cdrs need mode = \"proxy\"");
+            cx.problem(location, "aliases and proxy-cdrs need mode = \"proxy\"");
         } else if interface.proxy_cdrs && !file.has_proxy_routes() {
-            cx.problem(place, "a front cannot have proxy-cdrs: its cells write the CDRs");
+            cx.problem(location, "a front cannot have proxy-cdrs: its cells write the CDRs");
         }
     }
 }
@@ -217,8 +217,8 @@ fn for_all_calls(
         ("lookup", "use", "a lookup", NO_SERVICES),
     ] {
         let for_all = entries(document, section).filter(|entry| !entry.contains_key("trunk"));
-        let places = for_all.filter_map(|entry| entry.get(key)).map(Spanned::span);
-        found.extend(places.map(|span| (span, what, cause)));
+        let locations = for_all.filter_map(|entry| entry.get(key)).map(Spanned::span);
+        found.extend(locations.map(|span| (span, what, cause)));
     }
     found
 }

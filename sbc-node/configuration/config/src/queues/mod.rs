@@ -3,11 +3,11 @@
 //! The registrar gets each name and alias as those of a user without a password. So routes, tenants,
 //! DID numbers and BLF treat them like users, and no user can take their names.
 
+mod agent_call;
 mod exits;
 pub(super) mod raw;
 mod reach;
 mod targets;
-mod visit;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -132,7 +132,7 @@ fn name_in(text: &Spanned<String>) -> String {
     number.map_or_else(|| text.clone(), |number| number.to_string())
 }
 
-/// The domain of an entry. `name` is the place for a problem of an entry without one.
+/// The domain of an entry. `name` is the location for a problem of an entry without one.
 fn domain_of(
     cx: &mut Context<'_>,
     domain: Option<&Spanned<String>>,
@@ -309,8 +309,8 @@ fn queue(
         fallback: targets.fallback(cx, text.fallback.as_ref(), name),
         priority: text.priority,
         priorities: text.priorities.iter().map(rule).collect(),
-        label: visit::label(cx, text),
-        acceptance: visit::acceptance(cx, file, text),
+        label: agent_call::label(cx, text),
+        acceptance: agent_call::acceptance(cx, file, text),
         ..plain
     };
     exits::add(cx, file, targets, (text, name), &mut queue);

@@ -25,7 +25,7 @@ pub(super) struct Targets<'a> {
     reach: Option<Reach<'a>>,
     has_script: bool,
     members: Vec<(Address, Range<usize>)>,
-    /// The owner of each fallback, and its place.
+    /// The owner of each fallback, and its location.
     fallbacks: Vec<(Address, Range<usize>)>,
     /// The parties that a caller's key leads to.
     chosen: Vec<(Address, Range<usize>)>,

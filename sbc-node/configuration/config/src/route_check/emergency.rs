@@ -149,10 +149,10 @@ fn fault(prober: &Prober<'_>, call: Call<'_>, needs_route: bool) -> Option<Cause
                 != route
         });
     let hours = if is_timed { " at some times of the week" } else { "" };
-    let (fate, reservation) = (prober.describe(winner), prober.reservation(None));
+    let (handling, reservation) = (prober.describe(winner), prober.reservation(None));
     Some(Cause {
         before_subjects: "emergency calls ".to_owned(),
-        after_subjects: format!(" {fate}{detail}{hours}{reservation}. {advice}"),
+        after_subjects: format!(" {handling}{detail}{hours}{reservation}. {advice}"),
         route,
     })
 }

@@ -72,7 +72,7 @@ impl<'a> Row<'_, 'a> {
         Some(self.cause(caller, &trace))
     }
 
-    /// The way of a call that misses the row's target; `None` if any call of the caller arrives.
+    /// The path of a call that misses the row's target; `None` if any call of the caller arrives.
     fn miss(&self, caller: &Caller<'a>) -> Option<Trace<'a>> {
         let mut miss = None;
         for number in &self.numbers {

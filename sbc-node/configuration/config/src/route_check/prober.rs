@@ -52,7 +52,7 @@ impl<'c> Call<'c> {
     }
 }
 
-/// The way of a call through the routes.
+/// The path of a call through the routes.
 pub(super) struct Trace<'a> {
     /// The called number as the routes see it.
     pub(super) routed: String,
@@ -218,7 +218,7 @@ impl<'a> Prober<'a> {
         })
     }
 
-    /// The fate of calls that a route, or no route, has taken: the end of a sentence that begins with "calls".
+    /// The handling of calls that a route, or no route, has taken: the end of a sentence that begins with "calls".
     pub(super) fn describe(&self, winner: Option<&(usize, RouteDecision<'_>)>) -> String {
         let Some((index, decision)) = winner else { return "match no route".to_owned() };
         let name = &self.route(*index).name;

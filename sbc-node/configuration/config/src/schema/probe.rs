@@ -1,4 +1,4 @@
-//! Asks the raw form of the configuration what it expects at a place.
+//! Asks the raw form of the configuration what it expects at a location.
 
 use serde::Deserialize;
 use serde::de::value::BorrowedStrDeserializer;
@@ -17,7 +17,7 @@ pub(super) enum Step {
     Item,
 }
 
-/// The value that is expected at a place.
+/// The value that is expected at a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Switch,

@@ -86,7 +86,7 @@ fn each_client_of_diameter_has_its_own_name() {
 
 #[test]
 fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
-    let with_centre = |keys: &str| format!("{MINIMAL}[[trunk]]\nname = \"sms\"\n{keys}\n");
+    let with_smsc = |keys: &str| format!("{MINIMAL}[[trunk]]\nname = \"sms\"\n{keys}\n");
     let twins = ["customer-2818", "customer-3146"]
         .map(|it| format!("[[trunk]]\nname = \"{it}\"\n{SMPP}\n"));
     for (text, expected) in [
@@ -96,13 +96,13 @@ fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
         (with_sink(&DIAMETER.replace("example.net", "a realm")), "is a domain name"),
         (with_sink(&DIAMETER.replace(" }", ", ca = \"a\" }")), "for peers with tls = true"),
         (with_sink(&DIAMETER.replace(" }", ", tls = true, key = \"a\" }")), "need each other"),
-        (with_centre(&format!("{SMPP}\nprepaid = true")), "needs the section [prepaid]"),
-        (with_centre(&SMPP.replace("hush", &"hush".repeat(17))), "password has at most 64"),
-        (with_centre(&SMPP.replace(" }", ", window = 0 }")), "0 is not in 1 to 100"),
-        (with_centre(&SMPP.replace(" }", ", rate = 0 }")), "0 is not in 0.01 to 10000"),
-        (with_centre(&SMPP.replace(" }", ", source-ton = 7 }")), "7 is not in 0 to 6"),
-        (with_centre(&SMPP.replace(" }", ", validity = \"73h\" }")), "is more than 72h"),
-        (with_centre(&format!("{SMPP}\npeers = \"10.0.0.1\"")), "a trunk with smpp takes no peers"),
+        (with_smsc(&format!("{SMPP}\nprepaid = true")), "needs the section [prepaid]"),
+        (with_smsc(&SMPP.replace("hush", &"hush".repeat(17))), "password has at most 64"),
+        (with_smsc(&SMPP.replace(" }", ", window = 0 }")), "0 is not in 1 to 100"),
+        (with_smsc(&SMPP.replace(" }", ", rate = 0 }")), "0 is not in 0.01 to 10000"),
+        (with_smsc(&SMPP.replace(" }", ", source-ton = 7 }")), "7 is not in 0 to 6"),
+        (with_smsc(&SMPP.replace(" }", ", validity = \"73h\" }")), "is more than 72h"),
+        (with_smsc(&format!("{SMPP}\npeers = \"10.0.0.1\"")), "a trunk with smpp takes no peers"),
         (format!("{MINIMAL}[msrp]\nmax-size = 10\n"), "1024"),
     ] {
         let problems = problems_in(&text);

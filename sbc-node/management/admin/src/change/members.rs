@@ -28,7 +28,7 @@ pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(30);
 const MAJORITY_WITHIN: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-type Question<Q> =
+type MemberQuery<Q> =
     fn(VersionsClient<Channel>, Q) -> BoxFuture<'static, Result<Response<pb::NodeVerdict>, Status>>;
 
 /// Waits until a majority confirms this node.
@@ -49,10 +49,10 @@ pub(super) async fn prepare(
     handle: &Handle,
     request: pb::PrepareVersionRequest,
 ) -> Result<Vec<pb::NodeVerdict>, Interruption> {
-    let question: Question<_> =
+    let query: MemberQuery<_> =
         |mut client, request| async move { client.prepare(request).await }.boxed();
     let mut verdicts = Vec::new();
-    for (node, answer) in ask_all(handle, question, request).await {
+    for (node, answer) in ask_all(handle, query, request).await {
         match answer {
             Ok(verdict) => verdicts.push(pb::NodeVerdict { node, ..verdict }),
             Err(status) if status.code() == Code::Aborted => return Err(Interruption::LostRace),
@@ -67,9 +67,9 @@ pub(super) async fn prepare(
 
 /// Waits until all other living members have tried to apply a version.
 pub(super) async fn await_version(handle: &Handle, version: u64) -> Vec<pb::NodeVerdict> {
-    let question: Question<_> =
+    let query: MemberQuery<_> =
         |mut client, request| async move { client.await_version(request).await }.boxed();
-    let answers = ask_all(handle, question, pb::AwaitVersionRequest { version }).await;
+    let answers = ask_all(handle, query, pb::AwaitVersionRequest { version }).await;
     let verdicts = answers.into_iter().map(|(node, answer)| match answer {
         Ok(verdict) => pb::NodeVerdict { node, ..verdict },
         Err(status) => pb::NodeVerdict {
@@ -83,12 +83,12 @@ pub(super) async fn await_version(handle: &Handle, version: u64) -> Vec<pb::Node
 
 async fn ask_all<Q: Clone>(
     handle: &Handle,
-    question: Question<Q>,
+    query: MemberQuery<Q>,
     request: Q,
 ) -> Vec<(String, Result<pb::NodeVerdict, Status>)> {
     let mut asked = Vec::new();
     for member in members::others(handle) {
-        let answer = timeout(ANSWER_TIME, ask(handle, member.id, question, request.clone()));
+        let answer = timeout(ANSWER_TIME, ask(handle, member.id, query, request.clone()));
         asked.push(async move {
             let late = |_| Err(Status::deadline_exceeded("it has not answered in time"));
             (member.name, answer.await.unwrap_or_else(late))
@@ -100,13 +100,13 @@ async fn ask_all<Q: Clone>(
 async fn ask<Q: Clone>(
     handle: &Handle,
     id: NodeId,
-    question: Question<Q>,
+    query: MemberQuery<Q>,
     request: Q,
 ) -> Result<pb::NodeVerdict, Status> {
     let answer = async move {
         loop {
             if let Ok(channel) = handle.service_channel(id) {
-                let asked = question(VersionsClient::new(channel), request.clone());
+                let asked = query(VersionsClient::new(channel), request.clone());
                 match asked.await {
                     // Only the errors of the connection have a source.
                     Err(status) if status.source().is_some() => {}

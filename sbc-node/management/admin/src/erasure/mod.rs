@@ -194,8 +194,8 @@ async fn erase(context: Arc<Context>, request: pb::EraseRequest) -> Result<pb::E
 
     let mut found = PersonalCalls::default();
     let mut buckets = Vec::new();
-    let question = pb::FindErasedCallsRequest { number: number.clone() };
-    for (report, reply) in nodes.run(step!(find_calls), question).await {
+    let query = pb::FindErasedCallsRequest { number: number.clone() };
+    for (report, reply) in nodes.run(step!(find_calls), query).await {
         add_problems(report, reply.problems);
         buckets.push(reply.objects);
         let added = found.add(reply.calls, reply.spellings);
@@ -210,17 +210,17 @@ async fn erase(context: Arc<Context>, request: pb::EraseRequest) -> Result<pb::E
         left: unreachable_objects(&calls, &buckets),
     };
 
-    let mut order = pb::EraseLocalRequest { number, calls, dry_run };
-    for (report, step) in nodes.run(step!(erase_recordings), order.clone()).await {
+    let mut local_request = pb::EraseLocalRequest { number, calls, dry_run };
+    for (report, step) in nodes.run(step!(erase_recordings), local_request.clone()).await {
         add_step(report, step);
     }
     if nodes.has_problems() && reply.recordings > 0 {
-        order.calls.retain(|call| call.files.is_empty());
+        local_request.calls.retain(|call| call.files.is_empty());
         let why = "Recorded calls stay in the history until no node has a problem, so that the next \
                    erasure finds their recordings.";
         reply.left.push(why.to_owned());
     }
-    for (report, step) in nodes.run(step!(erase_history), order).await {
+    for (report, step) in nodes.run(step!(erase_history), local_request).await {
         add_step(report, step);
     }
     reply.left.extend(LEFT.map(str::to_owned));

@@ -65,12 +65,12 @@ async fn call_for(login: Login, request: pb::ExportCallRequest) -> Result<pb::Ex
         "text" => CallFormat::Text,
         _ => return Err(Status::invalid_argument("the format is \"pcap\" or \"text\"")),
     };
-    let question = pb::PastCallRequest { id: request.id, local: false };
+    let query = pb::PastCallRequest { id: request.id, local: false };
     let has_finding = !login.is_bound();
     let past = match (&format, login.clone().operator()) {
         // A packet needs an address. A tenant gets no message of an internal peer.
-        (CallFormat::Pcap, Ok(context)) => history::stored_call(&context, question).await?,
-        (CallFormat::Pcap | CallFormat::Text, _) => history::gate::call(login, question).await?,
+        (CallFormat::Pcap, Ok(context)) => history::stored_call(&context, query).await?,
+        (CallFormat::Pcap | CallFormat::Text, _) => history::gate::call(login, query).await?,
     };
     let record = sbc_export::peers::shown_call(&past.record, &past.internal_peers);
     let gaps = gaps(past.coverage.unwrap_or_default());

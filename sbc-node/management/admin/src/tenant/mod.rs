@@ -174,11 +174,11 @@ impl Tenant {
         aor.rsplit_once('@').is_some_and(|(_, domain)| domain.eq_ignore_ascii_case(&self.domain))
     }
 
-    /// A question to another node on behalf of this tenant. A node of a release without tenants' logins
+    /// A query to another node on behalf of this tenant. A node of a release without tenants' logins
     /// refuses its role, and so cannot answer it for all tenants.
-    pub(crate) fn forwarded<Q>(&self, question: Q) -> Result<Request<Q>, Status> {
+    pub(crate) fn forwarded<Q>(&self, query: Q) -> Result<Request<Q>, Status> {
         let role = format!("view@{}", self.domain).parse().map_err(|_| denied())?;
-        let mut request = Request::new(question);
+        let mut request = Request::new(query);
         request.metadata_mut().insert(ROLE_KEY, role);
         Ok(request)
     }

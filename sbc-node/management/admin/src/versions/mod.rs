@@ -273,8 +273,8 @@ fn with_lines_of(mut change: pb::ConfigChange, shared: &str, whole: &str) -> pb:
         problems.push(Problem { document: Document::Shared, line, message });
     }
     documents::relocate(&mut problems, shared, whole);
-    for (place, problem) in found.iter_mut().zip(&problems) {
-        **place = members::problem(problem);
+    for (slot, problem) in found.iter_mut().zip(&problems) {
+        **slot = members::problem(problem);
     }
     if let Some(refusal) = members::refusal(&change.nodes).filter(|_| !change.refusal.is_empty()) {
         change.refusal = refusal;

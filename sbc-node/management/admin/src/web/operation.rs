@@ -75,16 +75,16 @@ impl Operation {
 
     pub(super) fn errors(mut self, statuses: &[u16]) -> Operation {
         for status in statuses {
-            let place = format!("#/components/responses/{status}");
-            self.fields["responses"][status.to_string()] = json!({ "$ref": place });
+            let location = format!("#/components/responses/{status}");
+            self.fields["responses"][status.to_string()] = json!({ "$ref": location });
         }
         self
     }
 
-    fn parameter(mut self, place: &str, name: &str, schema: Value, text: &str) -> Operation {
-        let required = place == "path";
+    fn parameter(mut self, location: &str, name: &str, schema: Value, text: &str) -> Operation {
+        let required = location == "path";
         let parameter = json!({
-            "name": name, "in": place, "required": required, "description": text, "schema": schema,
+            "name": name, "in": location, "required": required, "description": text, "schema": schema,
         });
         if let Some(parameters) = self.fields["parameters"].as_array_mut() {
             parameters.push(parameter);

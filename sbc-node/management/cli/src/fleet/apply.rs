@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep_until};
 use tonic::transport::Channel;
 
 use super::ask::{self, ANSWER_WITHIN, CHANGE_WITHIN};
+use super::cell_request::{CellRequest, Reply};
 use super::compare::{self, Part};
 use super::document::Document;
-use super::order::{Order, Reply};
 use super::rollout::{Rollout, State, Step, together};
 use super::{drain, undo};
 use crate::Failure;
@@ -83,15 +83,15 @@ pub(super) async fn run(mut rollout: Rollout, options: Apply, dry_run: bool) -> 
     for missing in document.unlisted(&listed) {
         eprintln!("note: the fleet's file lacks {missing}, which does not get this change");
     }
-    let order = Order::Apply { request, file: options.file.display().to_string() };
+    let cell_request = CellRequest::Apply { request, file: options.file.display().to_string() };
     let result = async {
-        rollout.plan(&order, true).await?;
+        rollout.plan(&cell_request, true).await?;
         let new_cells = new_cells(&rollout, &document, options.accept_losses).await?;
         if dry_run || rollout.steps.iter().all(|step| step.state == State::Unchanged) {
             return Ok(());
         }
         let watch = Watch::begin(&rollout, new_cells, options.accept_alarms).await?;
-        match change_all(&mut rollout, &order, &pace, watch).await {
+        match change_all(&mut rollout, &cell_request, &pace, watch).await {
             Ok(()) => confirm_all(&mut rollout).await,
             Err(cause) => take_back_all(&mut rollout, cause).await,
         }
@@ -147,7 +147,12 @@ async fn check_as_planned(step: &Step) -> Done {
     ))
 }
 
-async fn change_all(rollout: &mut Rollout, order: &Order, pace: &Pace, mut watch: Watch) -> Done {
+async fn change_all(
+    rollout: &mut Rollout,
+    cell_request: &CellRequest,
+    pace: &Pace,
+    mut watch: Watch,
+) -> Done {
     for index in 0..rollout.steps.len() {
         let step = &mut rollout.steps[index];
         if step.state == State::Unchanged {
@@ -157,7 +162,7 @@ async fn change_all(rollout: &mut Rollout, order: &Order, pace: &Pace, mut watch
         if step.state == State::Unconfirmed && time_left(step) < pace.renew_below {
             take_back(step, "for a new deadline").await.map_err(|failure| step.failure(failure))?;
         }
-        rollout.change(order, index).await?;
+        rollout.change(cell_request, index).await?;
         watch.during(rollout, pace.watch).await?;
     }
     // The first confirmation must not come after another cell's deadline.

@@ -65,7 +65,7 @@ impl Gaps {
         Err(Failure::Unreachable(format!("no answer from {}", self.missing.join(", "))))
     }
 
-    /// The cells without their silent nodes, so that the next question does not wait for those again.
+    /// The cells without their silent nodes, so that the next query does not wait for those again.
     pub(super) fn answering(&self, cells: &[Cell]) -> Vec<Cell> {
         let mut cells = cells.to_vec();
         for Cell { name, nodes, .. } in &mut cells {

@@ -166,8 +166,8 @@ fn print_documents(cells: &[Digests]) {
     let mut head = vec!["document", "time", "author", "message"];
     head.extend(cells.iter().map(|cell| &*cell.cell));
     let mut rows = output::table(&head);
-    for (place, (digest, latest)) in all.iter().enumerate() {
-        if all[..place].iter().any(|(shown, _)| shown == digest) {
+    for (position, (digest, latest)) in all.iter().enumerate() {
+        if all[..position].iter().any(|(shown, _)| shown == digest) {
             continue;
         }
         // The message of a later version only says that the cell has returned to this document.
@@ -188,10 +188,10 @@ fn print_documents(cells: &[Digests]) {
 
 fn version_of(digest: &str, cell: &pb::ConfigDigests) -> String {
     let found = cell.documents.iter().enumerate().find(|(_, document)| document.digest == digest);
-    let Some((place, pb::DocumentDigest { version: Some(version), .. })) = found else {
+    let Some((position, pb::DocumentDigest { version: Some(version), .. })) = found else {
         return "-".to_owned();
     };
-    match (version.confirm_by_ms, place) {
+    match (version.confirm_by_ms, position) {
         (1.., _) => format!("{} unconfirmed", version.version),
         (0, 0) => format!("{} in force", version.version),
         (0, _) => version.version.to_string(),

@@ -113,8 +113,8 @@ async fn switch_fronts(
         if trunk_to(reply, name).is_none() {
             return Err(Failure::Refused(format!("{front} has no [[fleet.cell]] called {name:?}")));
         }
-        let mut heirs = others.iter().filter_map(|other| trunk_to(reply, &other.name));
-        if is_guarded && !heirs.any(|trunk| trunk.enabled && trunk.state != "down") {
+        let mut successors = others.iter().filter_map(|other| trunk_to(reply, &other.name));
+        if is_guarded && !successors.any(|trunk| trunk.enabled && trunk.state != "down") {
             return Err(last_cell());
         }
     }

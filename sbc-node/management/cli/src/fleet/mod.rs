@@ -5,7 +5,8 @@
 //! lists.rs      status, calls and registrations
 //! compare.rs    the differences between the configurations; `config versions`
 //! document.rs   the cells that a configuration names
-//! order.rs      the request that a change makes in one cell
+//! cell_request.rs
+//!               the request that a change makes in one cell
 //! rollout.rs    plans a change in all cells, and makes it in one after the other
 //! apply.rs      the rollout of a document, with alarms and confirmation
 //! undo.rs       the rollout that takes back the last change
@@ -14,11 +15,11 @@
 
 mod apply;
 mod ask;
+mod cell_request;
 mod compare;
 mod document;
 mod drain;
 mod lists;
-mod order;
 mod rollout;
 mod undo;
 
@@ -27,8 +28,8 @@ use std::path::Path;
 use sbc_fleet::Cell;
 use sbc_proto::words::Provisionable;
 
+use self::cell_request::CellRequest;
 pub(super) use self::drain::CellCommand;
-use self::order::Order;
 use self::rollout::Rollout;
 use crate::Failure;
 use crate::args::{Calls, Command, Config, Trunks};
@@ -94,7 +95,7 @@ async fn config(cells: Vec<Cell>, command: Versions, json: bool) -> Done {
             let message = message.unwrap_or_default();
             let Some(version) = version else { return undo::run(rollout, message, dry_run).await };
             let digest = rollout.document_of(version)?;
-            rollout.run(&Order::Return { digest, message, accept_losses }, dry_run, &[]).await
+            rollout.run(&CellRequest::Return { digest, message, accept_losses }, dry_run, &[]).await
         }
         Versions::Confirm { .. } | Versions::Export { .. } | Versions::Changes { .. } => {
             Err(Failure::Refused(COMMANDS.to_owned()))
@@ -103,5 +104,5 @@ async fn config(cells: Vec<Cell>, command: Versions, json: bool) -> Done {
 }
 
 pub(super) async fn provision(cells: Vec<Cell>, change: Change, dry_run: bool, json: bool) -> Done {
-    Rollout::open(cells, json).await?.run(&Order::Provision(change), dry_run, &[]).await
+    Rollout::open(cells, json).await?.run(&CellRequest::Provision(change), dry_run, &[]).await
 }

@@ -10,8 +10,8 @@ use sbc_proto::admin::v1 as pb;
 use serde::Serialize;
 
 use super::ask::{self, ANSWER_WITHIN, CHANGE_WITHIN, CellReply, Link};
+use super::cell_request::{CellRequest, Reply};
 use super::compare::{self, Difference, Part};
-use super::order::{Order, Reply};
 use crate::run::Done;
 use crate::{Failure, output, terminal};
 
@@ -60,9 +60,9 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// Sends an order or its plan, and notes the result.
-    async fn send(&mut self, order: &Order, dry_run: bool) -> Done {
-        let send = async |channel| order.send(channel, &self.digests, dry_run).await;
+    /// Sends a request or its plan, and notes the result.
+    async fn send(&mut self, cell_request: &CellRequest, dry_run: bool) -> Done {
+        let send = async |channel| cell_request.send(channel, &self.digests, dry_run).await;
         let verdict = match self.link.ask(CHANGE_WITHIN, send).await {
             Ok(reply) => {
                 self.state = State::of(&reply, dry_run);
@@ -84,10 +84,10 @@ impl Step {
         in_cell(&self.cell, failure)
     }
 
-    fn print(&self, order: &Order, dry_run: bool) {
+    fn print(&self, cell_request: &CellRequest, dry_run: bool) {
         if let Some(reply) = &self.reply {
             println!("[{}]", self.cell);
-            order.print(reply, dry_run);
+            cell_request.print(reply, dry_run);
         }
     }
 }
@@ -168,22 +168,27 @@ impl Rollout {
     }
 
     /// The whole rollout of a change that no cell takes back by itself. `parts` is as in [`Rollout::finish`].
-    pub(super) async fn run(&mut self, order: &Order, dry_run: bool, parts: &[Part]) -> Done {
-        let mut result = self.plan(order, dry_run).await;
+    pub(super) async fn run(
+        &mut self,
+        cell_request: &CellRequest,
+        dry_run: bool,
+        parts: &[Part],
+    ) -> Done {
+        let mut result = self.plan(cell_request, dry_run).await;
         if result.is_ok() && !dry_run {
-            result = self.change_all(order).await;
+            result = self.change_all(cell_request).await;
         }
         self.finish(result, parts).await
     }
 
-    async fn change_all(&mut self, order: &Order) -> Done {
+    async fn change_all(&mut self, cell_request: &CellRequest) -> Done {
         for index in 0..self.steps.len() {
             if self.steps[index].state == State::Unchanged {
                 continue;
             }
-            let Err(failure) = self.change(order, index).await else { continue };
+            let Err(failure) = self.change(cell_request, index).await else { continue };
             // A script repeats a command that has ended with 3, and a further undo goes further back.
-            if let Order::Undo { .. } = order {
+            if let CellRequest::Undo { .. } = cell_request {
                 return Err(Failure::Refused(format!(
                     "{failure}\nthe rollback has stopped there; repeat it only if `status` shows that the cells differ"
                 )));
@@ -197,11 +202,12 @@ impl Rollout {
     }
 
     /// Shows all plans if `is_shown`, and otherwise those of the cells that refuse or have nothing to do.
-    pub(super) async fn plan(&mut self, order: &Order, is_shown: bool) -> Done {
-        let verdicts = join_all(self.steps.iter_mut().map(|step| step.send(order, true))).await;
+    pub(super) async fn plan(&mut self, cell_request: &CellRequest, is_shown: bool) -> Done {
+        let verdicts =
+            join_all(self.steps.iter_mut().map(|step| step.send(cell_request, true))).await;
         for step in &self.steps {
             if !self.json && (is_shown || step.state != State::Planned) {
-                step.print(order, true);
+                step.print(cell_request, true);
             }
         }
         together(verdicts.into_iter().filter_map(Result::err).collect(), "nothing has changed")?;
@@ -214,13 +220,13 @@ impl Rollout {
         }
     }
 
-    pub(super) async fn change(&mut self, order: &Order, index: usize) -> Done {
+    pub(super) async fn change(&mut self, cell_request: &CellRequest, index: usize) -> Done {
         let step = &mut self.steps[index];
-        let verdict = step.send(order, false).await;
-        match (order, step.reply.as_ref().and_then(Reply::document)) {
+        let verdict = step.send(cell_request, false).await;
+        match (cell_request, step.reply.as_ref().and_then(Reply::document)) {
             _ if self.json => {}
             // Its plan has been shown.
-            (Order::Apply { .. }, Some(change)) if verdict.is_ok() => {
+            (CellRequest::Apply { .. }, Some(change)) if verdict.is_ok() => {
                 let until = match change.confirm_by_ms {
                     0 => String::new(),
                     deadline => {
@@ -232,7 +238,7 @@ impl Rollout {
                 };
                 println!("{}: version {} is active{until}", step.cell, change.version);
             }
-            _ => step.print(order, false),
+            _ => step.print(cell_request, false),
         }
         verdict
     }

@@ -7,8 +7,8 @@ use sbc_proto::admin::v1::versions_client::VersionsClient;
 use tonic::transport::Channel;
 
 use super::ask::CHANGE_WITHIN;
+use super::cell_request::CellRequest;
 use super::compare::Part;
-use super::order::Order;
 use super::rollout::{Rollout, Step};
 use crate::Failure;
 use crate::run::Done;
@@ -43,7 +43,7 @@ pub(super) async fn run(mut rollout: Rollout, message: String, dry_run: bool) ->
     for (step, change) in rollout.steps.iter_mut().zip(chosen) {
         step.digests.last_change = change;
     }
-    rollout.run(&Order::Undo { message }, dry_run, parts).await
+    rollout.run(&CellRequest::Undo { message }, dry_run, parts).await
 }
 
 async fn read(channel: Channel) -> Result<(pb::ConfigDigests, Vec<pb::RecordedChange>), Failure> {

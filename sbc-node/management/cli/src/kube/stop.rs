@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 
 use super::super::drain::{DrainPurpose, LOOK_EVERY, begin, leave, say_awaited_moves};
 use super::super::run::Done;
-use super::{Failure, Fate};
+use super::{Failure, StopKind};
 
 /// The part of the time before the stop that is kept for leaving the cluster.
 const LEAVE_WITHIN: Duration = Duration::from_secs(15);
@@ -22,7 +22,7 @@ const HANGUP_WITHIN: Duration = Duration::from_secs(8);
 
 /// The options of the hook.
 pub(super) struct Stop {
-    pub(super) fate: Fate,
+    pub(super) stop_kind: StopKind,
     /// Longest time for the calls to move.
     pub(super) wait: Duration,
     /// The time for which calls that stayed may go on after the hook.
@@ -92,24 +92,24 @@ pub(super) async fn run(channel: Channel, stop: Stop) -> Done {
     let until = begun + stop.wait;
     let mut node = client!(NodeClient, channel.clone());
     let mut cluster = client!(ClusterClient, channel);
-    let purpose = match stop.fate {
-        Fate::ComesBack | Fate::Leaves => DrainPurpose::Stop,
-        Fate::Keeps { .. } => DrainPurpose::Outlast,
+    let purpose = match stop.stop_kind {
+        StopKind::ComesBack | StopKind::Leaves => DrainPurpose::Stop,
+        StopKind::Keeps { .. } => DrainPurpose::Outlast,
     };
     let movable = begin(&mut node, &mut cluster, purpose, until).await?;
-    match stop.fate {
-        Fate::ComesBack => {
+    match stop.stop_kind {
+        StopKind::ComesBack => {
             let left = emptied(&mut node, &mut cluster, movable, until).await?;
             stand_by(&mut cluster, until + stop.hangup_after + HANGUP_WITHIN).await;
             report(left, "drained")
         }
-        Fate::Leaves => {
+        StopKind::Leaves => {
             let until_left = until.max(begun + LEAVE_WITHIN);
             let left = emptied(&mut node, &mut cluster, movable, until_left - LEAVE_WITHIN).await?;
             leave(&mut cluster, until_left).await?;
             report(left, "drained, left the cluster")
         }
-        Fate::Keeps { others_leave } => {
+        StopKind::Keeps { others_leave } => {
             let left = outlast(&mut node, &mut cluster, others_leave, until).await?;
             report(left, "drained, as the last")
         }

@@ -163,14 +163,14 @@ fn assignment(text: &str) -> Result<(String, Value), String> {
 
 /// Sets a key such as `codecs.allow`.
 fn insert(object: &mut Value, key: &str, value: Value) {
-    let mut place = object;
+    let mut parent = object;
     for part in key.split('.') {
-        if !place.is_object() {
-            *place = Value::Object(Map::new());
+        if !parent.is_object() {
+            *parent = Value::Object(Map::new());
         }
-        place = &mut place[part];
+        parent = &mut parent[part];
     }
-    *place = value;
+    *parent = value;
 }
 
 #[cfg(test)]

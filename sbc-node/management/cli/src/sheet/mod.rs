@@ -87,7 +87,7 @@ pub(crate) fn read<T: PartialEq>(
     layout: &Layout,
     mut entry: impl FnMut(&Row<'_>, &mut Notes) -> Result<(String, T), String>,
 ) -> Result<Sheet<T>, Faults> {
-    let mut entries = Entries { rows: Vec::new(), lines: Vec::new(), places: HashMap::new() };
+    let mut entries = Entries { rows: Vec::new(), lines: Vec::new(), positions: HashMap::new() };
     let mut columns = Columns { layout, named: HashSet::new(), is_first_row: true };
     let mut notes = Notes::default();
     let mut faults = Faults::default();
@@ -128,21 +128,21 @@ struct Entries<T> {
     rows: Vec<T>,
     lines: Vec<u32>,
     /// The line and the index of each key.
-    places: HashMap<String, (usize, usize)>,
+    positions: HashMap<String, (usize, usize)>,
 }
 
 impl<T: PartialEq> Entries<T> {
     fn add(&mut self, line: usize, key: String, entry: T) -> Result<(), String> {
-        match self.places.entry(key) {
-            Entry::Vacant(place) => {
-                place.insert((line, self.rows.len()));
+        match self.positions.entry(key) {
+            Entry::Vacant(vacant) => {
+                vacant.insert((line, self.rows.len()));
                 self.rows.push(entry);
                 self.lines.push(u32::try_from(line).unwrap_or(u32::MAX));
                 Ok(())
             }
-            Entry::Occupied(place) if self.rows.get(place.get().1) == Some(&entry) => Ok(()),
-            Entry::Occupied(place) => {
-                Err(format!("line {} has {} too, with other values", place.get().0, place.key()))
+            Entry::Occupied(vacant) if self.rows.get(vacant.get().1) == Some(&entry) => Ok(()),
+            Entry::Occupied(vacant) => {
+                Err(format!("line {} has {} too, with other values", vacant.get().0, vacant.key()))
             }
         }
     }

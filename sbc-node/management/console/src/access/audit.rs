@@ -10,7 +10,7 @@ use axum::response::Response;
 use super::cells::Chosen;
 use crate::ask::Ask;
 use crate::cluster::{Cluster, Shortfall, UnauditedChange};
-use crate::visit::ChangeNotice;
+use crate::context::ChangeNotice;
 
 /// A request that may be a change.
 pub(super) struct Attempt<'a> {

@@ -19,9 +19,9 @@ use super::gate::Gate;
 use super::prefix::{self, FromRoot, Prefix};
 use crate::ask::{Ask, Gap};
 use crate::cluster::{Node, OwnCell};
+use crate::context::{MERGED_VIEWS, RequestContext};
 use crate::fleet::Cell;
 use crate::show::address;
-use crate::visit::{MERGED_VIEWS, Visit};
 
 /// The prefix of the cell that the address of a request has named.
 #[derive(Clone)]
@@ -60,13 +60,13 @@ pub(crate) async fn leave(Query(Destination { name, page }): Query<Destination>)
     (Extension(FromRoot), Redirect::to(&page)).into_response()
 }
 
-/// Points a visit at its cells.
+/// Points a request at its cells.
 ///
 /// # Errors
 /// The status and the sentence for a cell that does not exist or does not answer.
 pub(super) async fn reach(
     gate: &Gate,
-    visit: &mut Visit,
+    context: &mut RequestContext,
     parts: &Parts,
 ) -> Result<(), (StatusCode, String)> {
     let chosen = parts.extensions.get::<Chosen>().map(|Chosen(prefix)| prefix.as_str());
@@ -78,58 +78,60 @@ pub(super) async fn reach(
     let Some(fleet) = &gate.fleet else { return chosen.map_or(Ok(()), |_| Err(no_cell())) };
     let (cells, mistake) = fleet.cells().await;
     let own = own_name(gate, &cells);
-    if let Some(tenant) = visit.ask.tenant() {
+    if let Some(tenant) = context.ask.tenant() {
         let home = gate.cluster.cell_of_tenant(tenant);
         return match home.filter(|home| Some(home) != own.as_ref()) {
-            Some(home) => reach_home(visit, &cells, &home).await,
+            Some(home) => reach_home(context, &cells, &home).await,
             None => Ok(()),
         };
     }
-    visit.fleet.names = cells.iter().map(|cell| cell.listed.name.clone()).collect();
-    let unlisted = own.as_ref().filter(|own| !visit.fleet.names.contains(own));
+    context.fleet.names = cells.iter().map(|cell| cell.listed.name.clone()).collect();
+    let unlisted = own.as_ref().filter(|own| !context.fleet.names.contains(own));
     let mistake = mistake.or(unlisted.map(|own| format!("it lacks {own}, the cell of this node")));
-    visit.fleet.gaps.extend(mistake.map(|reason| Gap::FleetFile { reason }));
+    context.fleet.gaps.extend(mistake.map(|reason| Gap::FleetFile { reason }));
     if let Some(chosen) = chosen {
         let is_chosen = |cell: &&Arc<Cell>| address::in_cell(&cell.listed.name, "") == chosen;
         let cell = cells.iter().find(is_chosen).ok_or_else(no_cell)?;
         let name = &cell.listed.name;
-        visit.fleet.current = Some(name.clone());
+        context.fleet.current = Some(name.clone());
         let nodes = nodes_of(gate, cell, own.as_deref()).await.map_err(|reason| {
             (StatusCode::SERVICE_UNAVAILABLE, format!("Cell {name} gives no answer: {reason}."))
         })?;
-        visit.ask = Ask::new(nodes, visit.ask.person.clone());
+        context.ask = Ask::new(nodes, context.ask.person.clone());
     } else if MERGED_VIEWS.contains(&parts.uri.path()) && !cells.is_empty() {
-        merge(gate, visit, &cells, own.as_deref()).await;
+        merge(gate, context, &cells, own.as_deref()).await;
     } else {
-        visit.fleet.current = own;
+        context.fleet.current = own;
     }
     Ok(())
 }
 
 /// The reason for a silence is about the operator's files and machines.
 async fn reach_home(
-    visit: &mut Visit,
+    context: &mut RequestContext,
     cells: &[Arc<Cell>],
     home: &str,
 ) -> Result<(), (StatusCode, String)> {
     let silent =
         || (StatusCode::SERVICE_UNAVAILABLE, "The nodes of this tenant give no answer.".to_owned());
     let cell = cells.iter().find(|cell| cell.listed.name == home).ok_or_else(silent)?;
-    visit.ask = Ask::new(cell.nodes().await.map_err(|_| silent())?, visit.ask.person.clone());
+    context.ask = Ask::new(cell.nodes().await.map_err(|_| silent())?, context.ask.person.clone());
     Ok(())
 }
 
-async fn merge(gate: &Gate, visit: &mut Visit, cells: &[Arc<Cell>], own: Option<&str>) {
+async fn merge(gate: &Gate, context: &mut RequestContext, cells: &[Arc<Cell>], own: Option<&str>) {
     let reached = join_all(cells.iter().map(|cell| nodes_of(gate, cell, own))).await;
     let mut asks = Vec::new();
     for (cell, nodes) in cells.iter().zip(reached) {
         let (name, is_front) = (cell.listed.name.clone(), cell.listed.is_front);
         match nodes {
-            Ok(nodes) => asks.push(Ask::new(nodes, visit.ask.person.clone()).among(name, is_front)),
-            Err(reason) => visit.fleet.gaps.push(Gap::Cell { name, reason }),
+            Ok(nodes) => {
+                asks.push(Ask::new(nodes, context.ask.person.clone()).among(name, is_front))
+            }
+            Err(reason) => context.fleet.gaps.push(Gap::Cell { name, reason }),
         }
     }
-    visit.fleet.merged = Some(asks);
+    context.fleet.merged = Some(asks);
 }
 
 /// The name of the console's own cluster. Without one, it is reached like all others.

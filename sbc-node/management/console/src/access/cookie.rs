@@ -29,7 +29,7 @@ impl Cookies {
         Cookies { secure, path, suffix: "" }
     }
 
-    /// Gives the cookies of direct visits their own names, which show the entrance of a request.
+    /// Gives the cookies of direct requests their own names, which show the entrance of a request.
     pub(super) fn beside_proxy(self) -> Cookies {
         Cookies { suffix: "-direct", ..self }
     }

@@ -23,13 +23,13 @@ use super::entrance::Entrance;
 use super::gate::{Gate, PAGES_MAX};
 use super::prefix::FromRoot;
 use crate::ask::{Ask, Person};
+use crate::context::{Audience, ChangeNotice, FleetView, RequestContext};
 use crate::role::Role;
 use crate::secret::{self, SessionKey};
 use crate::show::address;
 use crate::show::inline::prose;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
-use crate::visit::{Audience, ChangeNotice, FleetView, Visit};
 
 /// Enough for a configuration that is pasted to be checked.
 const FORM_BYTES_MAX: usize = 1 << 20;
@@ -66,7 +66,7 @@ pub(crate) async fn harden(mut response: Response) -> Response {
     response
 }
 
-/// Passes on the requests of the people in the audience, with a [`Visit`] as an extension.
+/// Passes on the requests of the people in the audience, with a [`RequestContext`] as an extension.
 pub(crate) async fn guard(
     State((gate, audience)): State<(Arc<Gate>, Audience)>,
     Extension(remote): Extension<SocketAddr>,
@@ -78,18 +78,18 @@ pub(crate) async fn guard(
     let is_change = audience.role() > Role::View && !is_reading(&parts);
     let log = is_change.then_some(&*gate.cluster);
     let mut attempt = Attempt::new(log, &parts, remote.ip().to_canonical());
-    let Some(mut visit) = identify(&gate, &entrance, &parts, remote).await else {
+    let Some(mut context) = identify(&gate, &entrance, &parts, remote).await else {
         attempt.refused("There is no session.");
         return to_login(&gate, &entrance, &parts);
     };
-    attempt.account = Some(visit.ask.person.account.clone());
+    attempt.account = Some(context.ask.person.account.clone());
     let Ok(_permit) = gate.pages.try_acquire() else {
         let what = format!("This node is already serving its limit of {PAGES_MAX} pages at once.");
         attempt.refused(&what);
         let note = Note::new(Tone::Warn, what).advice("Try again, or use another node.");
-        return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
+        return context.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
     };
-    let mut checked = check_audience(&visit, audience);
+    let mut checked = check_audience(&context, audience);
     if !is_reading(&parts) {
         // Only a person who may upload makes the node hold a large body.
         let is_upload = parts.uri.path() == UPLOAD_PATH
@@ -99,7 +99,7 @@ pub(crate) async fn guard(
             true => read_upload(&parts.headers, body).await.ok_or(UPLOAD_FAULT),
             false => read_form(&parts.headers, body).await.ok_or(FORM_FAULT),
         };
-        checked = checked.and(check_form(&entrance, &visit, &parts.headers, &form));
+        checked = checked.and(check_form(&entrance, &context, &parts.headers, &form));
         let (bytes, fields) = form.unwrap_or_default();
         if is_upload {
             parts.extensions.insert(Upload { file: bytes, fields: fields.clone() });
@@ -111,19 +111,19 @@ pub(crate) async fn guard(
     }
     if let Err(why) = checked {
         attempt.refused(&why);
-        return refuse(&visit, &why);
+        return refuse(&context, &why);
     }
-    if let Err((status, why)) = cells::reach(&gate, &mut visit, &parts).await {
+    if let Err((status, why)) = cells::reach(&gate, &mut context, &parts).await {
         attempt.refused(&why);
-        return visit.problem(status, "Not available", Note::new(Tone::Bad, why));
+        return context.problem(status, "Not available", Note::new(Tone::Bad, why));
     }
-    let shows_outcome = visit.outcome.is_some();
-    let visit = Arc::new(visit);
-    parts.extensions.insert(Arc::clone(&visit));
+    let shows_outcome = context.outcome.is_some();
+    let context = Arc::new(context);
+    parts.extensions.insert(Arc::clone(&context));
     let mut response = next.run(Request::from_parts(parts, body)).await;
-    attempt.handled(&visit.ask, &response);
+    attempt.handled(&context.ask, &response);
     if let Some(mut outcome) = response.extensions_mut().remove::<ChangeNotice>() {
-        for note in visit.ask.notes() {
+        for note in context.ask.notes() {
             outcome.text = format!("{} {note}", outcome.text.trim_end());
         }
         entrance.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
@@ -138,7 +138,7 @@ async fn identify(
     entrance: &Entrance,
     parts: &Parts,
     remote: SocketAddr,
-) -> Option<Visit> {
+) -> Option<RequestContext> {
     let now_ms = unix_ms();
     let cookie = entrance.cookies.read(&parts.headers, Cookie::Session)?;
     let session = gate.sessions.find(now_ms, cookie)?;
@@ -149,7 +149,7 @@ async fn identify(
         outcome = entrance.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
     }
     let person = Person { account: session.account, rights, source: remote.ip().to_canonical() };
-    Some(Visit {
+    Some(RequestContext {
         ask: Ask::new(gate.cluster.nodes(), person),
         fleet: FleetView::default(),
         token: secret::hash("form", cookie),
@@ -184,14 +184,14 @@ fn to_login(gate: &Gate, entrance: &Entrance, parts: &Parts) -> Response {
     (Extension(FromRoot), Redirect::to(&login)).into_response()
 }
 
-fn refuse(visit: &Visit, why: &str) -> Response {
+fn refuse(context: &RequestContext, why: &str) -> Response {
     let note = Note::new(Tone::Bad, prose(why)).advice("Nothing was changed.");
-    visit.problem(StatusCode::FORBIDDEN, "Not allowed", note)
+    context.problem(StatusCode::FORBIDDEN, "Not allowed", note)
 }
 
-fn check_audience(visit: &Visit, audience: Audience) -> Result<(), String> {
-    let (needed, role) = (audience.role(), visit.ask.person.rights.role);
-    if visit.is_in(audience) {
+fn check_audience(context: &RequestContext, audience: Audience) -> Result<(), String> {
+    let (needed, role) = (audience.role(), context.ask.person.rights.role);
+    if context.is_in(audience) {
         return Ok(());
     }
     if role >= needed {
@@ -246,13 +246,13 @@ async fn read_form(headers: &HeaderMap, body: Body) -> Option<SentForm> {
 /// Checks that a page of this session has sent the form.
 fn check_form(
     entrance: &Entrance,
-    visit: &Visit,
+    context: &RequestContext,
     headers: &HeaderMap,
     form: &Result<SentForm, &str>,
 ) -> Result<(), String> {
     entrance.check_origin(headers)?;
     let (_, fields) = form.as_ref().map_err(|fault| (*fault).to_owned())?;
-    match fields.get("token").is_some_and(|token| secret::same(token, &visit.token)) {
+    match fields.get("token").is_some_and(|token| secret::same(token, &context.token)) {
         true => Ok(()),
         false => Err("The form belongs to another session. Reload the page.".to_owned()),
     }

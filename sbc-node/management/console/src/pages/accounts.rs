@@ -7,10 +7,10 @@ use axum::response::Response;
 use super::edit::Subject as _;
 use super::edit::account::{self, Account};
 use super::refusal::explanation;
+use crate::context::{Frame, SharedContext};
 use crate::show::inline::{Inline, text};
 use crate::show::table::{Note, Table};
 use crate::show::{respond, words};
-use crate::visit::{Frame, Visitor};
 
 #[derive(Template)]
 #[template(path = "accounts.html")]
@@ -23,8 +23,8 @@ struct Page {
     rows: Table,
 }
 
-pub(crate) async fn show(visit: Visitor) -> Response {
-    let listed = account::all(&visit.ask).await;
+pub(crate) async fn show(context: SharedContext) -> Response {
+    let listed = account::all(&context.ask).await;
     let note = listed.as_ref().err().map(explanation);
     let accounts = listed.unwrap_or_default();
     let titles = ["Account", "Role", "Tenant", "Recordings"];
@@ -36,13 +36,13 @@ pub(crate) async fn show(visit: Visitor) -> Response {
             text(rights.tenant.as_deref().unwrap_or("all")),
             text(if rights.recordings { "yes" } else { "no" }),
         ];
-        rows.linked_row(visit.form_of::<Account>(name), cells);
+        rows.linked_row(context.form_of::<Account>(name), cells);
     }
     let page = Page {
-        frame: visit.frame(Account::LIST, "Accounts").still(),
+        frame: context.frame(Account::LIST, "Accounts").still(),
         note,
         summary: words::several(accounts.len() as u64, Account::NOUN),
-        add: visit.link_to_add::<Account>(),
+        add: context.link_to_add::<Account>(),
         rows,
     };
     respond(StatusCode::OK, &page)

@@ -15,12 +15,12 @@ use sbc_proto::admin::v1::node_client::NodeClient;
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::versions;
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::show::inline::{Inline, badge, code, join, prose, state, text};
 use crate::show::table::{Choices, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{respond, words};
-use crate::visit::{Frame, Visit, Visitor};
 
 const ROWS_MAX: u32 = 200;
 
@@ -49,12 +49,16 @@ struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    async fn ask(visit: &Visit, ask: &'a Ask, Period { from_ms, to_ms, .. }: Period) -> Rows<'a> {
+    async fn ask(
+        context: &RequestContext,
+        ask: &'a Ask,
+        Period { from_ms, to_ms, .. }: Period,
+    ) -> Rows<'a> {
         let past = pb::AlarmsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
         let changes =
             pb::PastEventsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
         let (unconfirmed, current, past, changes) = tokio::join!(
-            versions::unconfirmed(visit, ask),
+            versions::unconfirmed(context, ask),
             current(ask),
             ask.history(rpc!(HistoryClient.alarms(past))),
             ask.history(rpc!(HistoryClient.audit(changes)))
@@ -91,11 +95,11 @@ fn with_cell<T>(ask: &Ask, rows: Vec<T>) -> Vec<Row<'_, T>> {
     rows.into_iter().map(|row| (ask.cell(), row)).collect()
 }
 
-pub(crate) async fn show(visit: Visitor, Query(query): Query<PeriodQuery>) -> Response {
+pub(crate) async fn show(context: SharedContext, Query(query): Query<PeriodQuery>) -> Response {
     let period = Period::of(&query, "24h");
-    let asked: Vec<_> = visit.asks().iter().map(|ask| Rows::ask(&visit, ask, period)).collect();
+    let asked: Vec<_> = context.asks().iter().map(|ask| Rows::ask(&context, ask, period)).collect();
     let rows = join_all(asked).await.into_iter().fold(Rows::default(), Rows::add);
-    let none = if visit.is_complete() { "No node has an alarm." } else { "No alarm is known." };
+    let none = if context.is_complete() { "No node has an alarm." } else { "No alarm is known." };
     let page = Page {
         range: period.fields(),
         periods: period.choices("/alarms", &[]),
@@ -106,7 +110,7 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<PeriodQuery>) -> Re
             None => table(&[], "").unknown(),
         },
         changes: rows.changes.map_or(audit(&[]).unknown(), |changes| audit(&changes)),
-        frame: visit.frame("/alarms", "Alarms"),
+        frame: context.frame("/alarms", "Alarms"),
     };
     respond(StatusCode::OK, &page)
 }

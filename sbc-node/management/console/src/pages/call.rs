@@ -15,6 +15,7 @@ use sbc_record::{Disposition, ShownCall, Side, story};
 use super::calls;
 use super::record::{self, party_link, trunk_link};
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::role::Role;
 use crate::show::inline::{Inline, code, prose, state, text};
 use crate::show::ladder::Ladder;
@@ -22,10 +23,9 @@ use crate::show::table::{Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor};
 
-pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Path(id): Path<String>) -> Response {
+    let ask = &context.ask;
     let past = pb::PastCallRequest { id: id.clone(), ..Default::default() };
     let (live, past) = tokio::join!(
         ask.each(rpc!(CallsClient.show(pb::ShowCallRequest { id: id.clone() }))),
@@ -39,7 +39,7 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
                 let request = pb::PastCallRequest { id: id.clone(), ..Default::default() };
                 past = ask.one(node, rpc!(HistoryClient.call(request))).await.unwrap_or_default();
             }
-            return respond(StatusCode::OK, &live_page(&visit, node, call, &past.ladder));
+            return respond(StatusCode::OK, &live_page(&context, node, call, &past.ladder));
         }
         // The CDR files may reach further back than the history, and get a call slightly earlier.
         let request = pb::ExplainCallRequest { id: id.clone() };
@@ -48,11 +48,11 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
         (past.record, past.internal_peers) = (found.record, found.internal_peers);
     }
     match sbc_export::peers::shown_call(&past.record, &past.internal_peers) {
-        Some(record) => respond(StatusCode::OK, &past_page(&visit, &record, &past)),
+        Some(record) => respond(StatusCode::OK, &past_page(&context, &record, &past)),
         None => {
             let note = Note::new(Tone::Warn, text("No node has a call ") + code(id) + ".")
                 .advice(prose("It may have ended a moment ago, or be older than `history.days`."));
-            visit.problem(StatusCode::NOT_FOUND, "No such call", note)
+            context.problem(StatusCode::NOT_FOUND, "No such call", note)
         }
     }
 }
@@ -82,24 +82,24 @@ struct PastPage {
     fields: Facts,
 }
 
-fn past_page(visit: &Visit, record: &ShownCall, past: &pb::PastCallReply) -> PastPage {
+fn past_page(context: &RequestContext, record: &ShownCall, past: &pb::PastCallReply) -> PastPage {
     let time = |at: Option<Utc>| at.map(|at| Time::exact(at.0).into()).unwrap_or_default();
     let title = title(&record.from, &record.dialled);
     let files = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
     PastPage {
         outcome: state(outcome(record).shown_outcome()),
-        finding: finding(visit, record, past.summary.as_ref()),
+        finding: finding(context, record, past.summary.as_ref()),
         story: story::steps(record).into_iter().map(|step| (time(step.at), step.text)).collect(),
-        facts: record::facts(visit, record),
+        facts: record::facts(context, record),
         ladder: record::ladder(record, &past.ladder),
         media: record::media(record),
         export: address::call_export(&record.call),
         recordings: record::recordings(record),
         files: files.map(|(part, _)| address::recording(&record.call, part)).collect(),
-        may_listen: visit.ask.person.rights.recordings,
+        may_listen: context.ask.person.rights.recordings,
         linked: calls::past_table(&past.linked, ""),
         fields: record::fields(&past.record),
-        frame: visit.frame("/search", title).still(),
+        frame: context.frame("/search", title).still(),
     }
 }
 
@@ -113,9 +113,9 @@ fn outcome(record: &ShownCall) -> pb::PastCall {
     pb::PastCall { outcome: record.disposition().as_str().to_owned(), queue, ..Default::default() }
 }
 
-fn finding(visit: &Visit, record: &ShownCall, summary: Option<&pb::PastCall>) -> Note {
+fn finding(context: &RequestContext, record: &ShownCall, summary: Option<&pb::PastCall>) -> Note {
     // A finding advises the operator, and needs the whole CDR.
-    if visit.ask.tenant().is_some() {
+    if context.ask.tenant().is_some() {
         return Note::new(
             Tone::Plain,
             words::sentence(record.hangup.as_deref().unwrap_or_default()),
@@ -158,7 +158,7 @@ struct LivePage<'a> {
 }
 
 fn live_page<'a>(
-    visit: &Visit,
+    context: &RequestContext,
     node: &'a str,
     reply: &pb::ShowCallReply,
     events: &[pb::TraceEvent],
@@ -166,14 +166,14 @@ fn live_page<'a>(
     let call = reply.summary.clone().unwrap_or_default();
     let is_up = call.answered_ms > 0;
     let button = |label, action: CallAction| {
-        visit.button(
+        context.button(
             "/change/call",
             label,
             &[("node", node), ("id", &call.id), ("action", action.as_str())],
             "",
         )
     };
-    let mut buttons = calls::hang_up(visit, node, &call);
+    let mut buttons = calls::hang_up(context, node, &call);
     if is_up {
         buttons = button("Hold", CallAction::Hold) + button("Resume", CallAction::Resume) + buttons;
     }
@@ -202,7 +202,7 @@ fn live_page<'a>(
             text(Side::from_letter(&leg.side).map_or("", record::side_title)),
             match call.wait().filter(|_| leg.trunk.is_empty()) {
                 Some(wait) => record::queue_link(&wait.name),
-                None => trunk_link(visit, &leg.trunk),
+                None => trunk_link(context, &leg.trunk),
             },
             code(&leg.peer),
             text(leg.codecs.join(", ")),
@@ -215,10 +215,10 @@ fn live_page<'a>(
         Some(queue.map_or(&leg.trunk, |queue| &queue.name).clone())
     };
     LivePage {
-        frame: visit.frame("/calls", title(&call.from, &call.dialled)),
+        frame: context.frame("/calls", title(&call.from, &call.dialled)),
         node,
         buttons,
-        may_transfer: is_up && visit.may(Role::Operate),
+        may_transfer: is_up && context.may(Role::Operate),
         facts,
         legs,
         ladder: Ladder::new(events, trunk_at),

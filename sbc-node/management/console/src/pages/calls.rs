@@ -14,12 +14,12 @@ use sbc_record::{Disposition, Side};
 
 use super::totals;
 use crate::ask::rpc;
+use crate::context::RequestContext;
 use crate::show::inline::{Inline, badge, join, prose, state, text};
 use crate::show::table::Table;
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, words};
-use crate::visit::Visit;
 
 /// Calls in progress that each node is asked for.
 pub(super) const LIVE_MAX: u32 = 200;
@@ -44,9 +44,9 @@ pub(super) struct LiveCalls<'a> {
 }
 
 /// The calls of all nodes whose id, parties or trunks contain `filter`.
-pub(super) async fn live<'a>(visit: &'a Visit, filter: &str) -> LiveCalls<'a> {
+pub(super) async fn live<'a>(context: &'a RequestContext, filter: &str) -> LiveCalls<'a> {
     let request = pb::ListCallsRequest { limit: LIVE_MAX, filter: filter.to_owned() };
-    let asks: Vec<_> = visit.asks().iter().filter(|ask| ask.has_calls()).collect();
+    let asks: Vec<_> = context.asks().iter().filter(|ask| ask.has_calls()).collect();
     let mut asked = Vec::new();
     for ask in &asks {
         asked.push(ask.each(rpc!(CallsClient.list(request.clone()))));
@@ -88,8 +88,11 @@ impl PastCalls<'_> {
 }
 
 /// `None` if no history answers. All histories have one order, so the mark of a page holds in each.
-pub(super) async fn past(visit: &Visit, request: pb::SearchCallsRequest) -> Option<PastCalls<'_>> {
-    let asks: Vec<_> = visit.asks().iter().filter(|ask| ask.has_calls()).collect();
+pub(super) async fn past(
+    context: &RequestContext,
+    request: pb::SearchCallsRequest,
+) -> Option<PastCalls<'_>> {
+    let asks: Vec<_> = context.asks().iter().filter(|ask| ask.has_calls()).collect();
     let mut asked = Vec::new();
     for ask in &asks {
         asked.push(ask.history(rpc!(HistoryClient.search(request.clone()))));
@@ -124,7 +127,7 @@ pub(super) fn dialled(typed: &str) -> String {
     if is_number { typed.replace([' ', '-', '/', '(', ')'], "") } else { typed.trim().to_owned() }
 }
 
-pub(super) fn live_table(visit: &Visit, calls: &[LiveCall<'_>]) -> Table {
+pub(super) fn live_table(context: &RequestContext, calls: &[LiveCall<'_>]) -> Table {
     let titles = ["Began", "Caller", "Called", "Trunks", "State", "Node", "Duration", ""];
     let mut table = Table::new(&titles, "No such call is in progress.")
         .numbers(6..8)
@@ -138,7 +141,7 @@ pub(super) fn live_table(visit: &Visit, calls: &[LiveCall<'_>]) -> Table {
             live_state(call),
             text(*node),
             text(words::span(live_ms(call))),
-            hang_up(visit, node, call),
+            hang_up(context, node, call),
         ];
         table.linked_row(address::call(&call.id), cells);
     }
@@ -175,11 +178,11 @@ pub(super) fn live_ms(call: &pb::CallSummary) -> u64 {
     }
 }
 
-pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inline {
+pub(super) fn hang_up(context: &RequestContext, node: &str, call: &pb::CallSummary) -> Inline {
     let caller = names::user(&call.from);
     let question = format!("Hang up the call of {caller} to {}?", names::user(&call.dialled));
     let fields = [("node", node), ("id", &call.id), ("action", "hangup")];
-    visit.button("/change/call", "Hang up", &fields, &question)
+    context.button("/change/call", "Hang up", &fields, &question)
 }
 
 pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {

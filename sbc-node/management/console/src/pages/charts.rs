@@ -10,12 +10,12 @@ use serde::Deserialize;
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, counts, series};
 use super::{marks, trunks};
+use crate::context::{Frame, SharedContext};
 use crate::show::chart::Chart;
 use crate::show::respond;
 use crate::show::table::{Choices, Figure, Figures};
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
-use crate::visit::{Frame, Visitor};
 
 #[derive(Template)]
 #[template(path = "charts.html")]
@@ -38,8 +38,8 @@ pub(crate) struct Filter {
     direction: String,
 }
 
-pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Query(filter): Query<Filter>) -> Response {
+    let ask = &context.ask;
     let period = Period::of(&filter.period, "1h");
     let Filter { trunk, direction, .. } = &filter;
     // All calls together have no direction.
@@ -67,7 +67,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         range: period.fields(),
         figures,
         charts: charts.into_iter().map(|chart| chart.marked(&marks)).collect(),
-        frame: visit.frame("/curves", "Charts"),
+        frame: context.frame("/curves", "Charts"),
     };
     respond(StatusCode::OK, &page)
 }

@@ -11,13 +11,13 @@ use sbc_proto::admin::v1::versions_client::VersionsClient;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::role::Role;
 use crate::show::inline::{Inline, code, prose, text};
 use crate::show::table::{Choice, Choices, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 const VIEWS: [(&str, &str); 3] = [("trunk", "/trunks"), ("route", "/routes"), ("user", "/users")];
 
@@ -93,17 +93,17 @@ impl Choosing {
     }
 }
 
-pub(crate) async fn show(visit: Visitor, Query(chosen): Query<Choosing>) -> Response {
-    page(&visit, chosen.node(&visit.ask), "", None).await
+pub(crate) async fn show(context: SharedContext, Query(chosen): Query<Choosing>) -> Response {
+    page(&context, chosen.node(&context.ask), "", None).await
 }
 
 /// Says what a reload would change, with the node's file or with a pasted text. Changes nothing.
-pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Response {
-    let node = chosen.node(&visit.ask);
+pub(crate) async fn check(context: SharedContext, Form(chosen): Form<Choosing>) -> Response {
+    let node = chosen.node(&context.ask);
     let draft = if chosen.draft.trim().is_empty() { "" } else { &chosen.draft };
     // Browsers send the lines of a text area with CRLF.
     let request = pb::DiffConfigRequest { toml: draft.replace("\r\n", "\n"), ..Default::default() };
-    let reply = visit.ask.change(node, rpc!(ConfigClient.diff(request))).await;
+    let reply = context.ask.change(node, rpc!(ConfigClient.diff(request))).await;
     let subject = if draft.is_empty() { "The file" } else { "The text" };
     let verdict = match &reply {
         Err(why) => Note::new(Tone::Bad, why.as_str()),
@@ -126,24 +126,25 @@ pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Respo
         let line = if problem.line == 0 { String::new() } else { problem.line.to_string() };
         problems.row([text(line), prose(&problem.message)]);
     }
-    page(&visit, node, draft, Some(Check { verdict, problems, changes: reply.changes })).await
+    page(&context, node, draft, Some(Check { verdict, problems, changes: reply.changes })).await
 }
 
-async fn page(visit: &Visit, node: &str, draft: &str, check: Option<Check>) -> Response {
-    let running = visit.ask.one(node, rpc!(ConfigClient.show(pb::ShowConfigRequest {}))).await;
-    let choices = visit.ask.names().map(|name| Choice {
+async fn page(context: &RequestContext, node: &str, draft: &str, check: Option<Check>) -> Response {
+    let running = context.ask.one(node, rpc!(ConfigClient.show(pb::ShowConfigRequest {}))).await;
+    let choices = context.ask.names().map(|name| Choice {
         label: name.to_owned(),
         address: address_of(name),
         is_current: name == node,
     });
     let source =
         running.as_ref().map(|own| code(&own.path) + ", loaded " + Time::short(own.loaded_ms));
-    let versions = visit.ask.one(node, rpc!(VersionsClient.list(pb::ListVersionsRequest {}))).await;
+    let versions =
+        context.ask.one(node, rpc!(VersionsClient.list(pb::ListVersionsRequest {}))).await;
     let page = Page {
-        frame: visit.frame("/configuration", "Configuration").still(),
+        frame: context.frame("/configuration", "Configuration").still(),
         nodes: Choices { name: "Node", choices: choices.collect() },
         node,
-        may_reload: visit.may(Role::Administer),
+        may_reload: context.may(Role::Administer),
         has_versions: versions.is_some_and(|versions| versions.running > 0),
         draft,
         check,
@@ -165,11 +166,11 @@ pub(crate) struct Reload {
     scope: String,
 }
 
-pub(crate) async fn reload(visit: Visitor, Form(reload): Form<Reload>) -> Response {
+pub(crate) async fn reload(context: SharedContext, Form(reload): Form<Reload>) -> Response {
     let node = &reload.node;
     let cluster = reload.scope == "all";
     let request = pb::ReloadConfigRequest { cluster };
-    let reply = visit.ask.change(node, rpc!(ConfigClient.reload(request))).await;
+    let reply = context.ask.change(node, rpc!(ConfigClient.reload(request))).await;
     back_to(&address_of(node), reply.and_then(|reply| reloaded(node, cluster, &reply)))
 }
 

@@ -17,12 +17,12 @@ use super::plan::Plan;
 use super::refusal::{explanation, http_status};
 use super::versions;
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::secret;
 use crate::show::inline::{link, prose, text};
 use crate::show::table::{Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 pub(crate) const PATH: &str = "/edit/document";
 
@@ -65,9 +65,9 @@ struct Page {
 }
 
 impl Page {
-    fn new(visit: &Visit, draft: Draft, note: Option<Note>) -> Page {
+    fn new(context: &RequestContext, draft: Draft, note: Option<Note>) -> Page {
         Page {
-            frame: visit.frame("/configuration", "Edit the configuration").still(),
+            frame: context.frame("/configuration", "Edit the configuration").still(),
             draft,
             note,
             problems: Table::new(&["Line", "Node", "Error"], "").wide(2),
@@ -82,43 +82,43 @@ async fn in_force(ask: &Ask) -> Result<pb::ExportVersionReply, Status> {
     ask.read(rpc!(VersionsClient.export(request))).await
 }
 
-pub(crate) async fn show(visit: Visitor) -> Response {
-    match in_force(&visit.ask).await {
+pub(crate) async fn show(context: SharedContext) -> Response {
+    match in_force(&context.ask).await {
         Ok(stored) => {
             let draft = Draft { document: stored.document.clone(), ..Draft::default() };
-            respond(StatusCode::OK, &Page::new(&visit, draft.based_on(&stored), None))
+            respond(StatusCode::OK, &Page::new(&context, draft.based_on(&stored), None))
         }
-        Err(status) => visit.problem(http_status(&status), "No editor", explanation(&status)),
+        Err(status) => context.problem(http_status(&status), "No editor", explanation(&status)),
     }
 }
 
-pub(crate) async fn submit(visit: Visitor, Form(mut draft): Form<Draft>) -> Response {
+pub(crate) async fn submit(context: SharedContext, Form(mut draft): Form<Draft>) -> Response {
     // Browsers send the lines of a text area with CRLF.
     draft.document = draft.document.replace("\r\n", "\n");
     let is_confirmed = [false, true].iter().any(|own| draft.apply == draft.confirmation(*own));
     let mut attempts = 0;
     let result = loop {
-        let stored = match in_force(&visit.ask).await {
+        let stored = match in_force(&context.ask).await {
             Ok(stored) if hash_of(&stored) != draft.seen => {
-                return conflict(&visit, draft, &stored);
+                return conflict(&context, draft, &stored);
             }
             Ok(stored) => stored,
             Err(status) => break Err(status),
         };
         attempts += 1;
-        match send(&visit.ask, &draft, stored.version, is_confirmed).await {
+        match send(&context.ask, &draft, stored.version, is_confirmed).await {
             // Provisioning makes versions without changing the document.
             Err(status) if status.code() == Code::Aborted && attempts < ATTEMPTS_MAX => {}
             result => break result,
         }
     };
     match result {
-        Ok(change) if !change.refusal.is_empty() => refused(&visit, draft, &change),
+        Ok(change) if !change.refusal.is_empty() => refused(&context, draft, &change),
         Ok(change) if is_confirmed => applied(change),
-        Ok(change) => planned(&visit, draft, change),
+        Ok(change) => planned(&context, draft, change),
         Err(status) => {
             let note = Some(explanation(&status));
-            respond(http_status(&status), &Page::new(&visit, draft, note))
+            respond(http_status(&status), &Page::new(&context, draft, note))
         }
     }
 }
@@ -144,7 +144,7 @@ async fn send(
     }
 }
 
-fn conflict(visit: &Visit, draft: Draft, stored: &pb::ExportVersionReply) -> Response {
+fn conflict(context: &RequestContext, draft: Draft, stored: &pb::ExportVersionReply) -> Response {
     let what = "Nothing was changed: somebody else has changed the shared configuration since you opened it.";
     let differences =
         address::with_query(&versions::address_of(stored.version), &[("from", &draft.base)]);
@@ -152,16 +152,16 @@ fn conflict(visit: &Visit, draft: Draft, stored: &pb::ExportVersionReply) -> Res
         + link(differences, "their change")
         + " in another tab, and copy it into your text. Otherwise your next plan will undo it.";
     let note = Note::new(Tone::Warn, what).advice(advice);
-    respond(StatusCode::CONFLICT, &Page::new(visit, draft.based_on(stored), Some(note)))
+    respond(StatusCode::CONFLICT, &Page::new(context, draft.based_on(stored), Some(note)))
 }
 
-fn refused(visit: &Visit, draft: Draft, change: &pb::ConfigChange) -> Response {
+fn refused(context: &RequestContext, draft: Draft, change: &pb::ConfigChange) -> Response {
     if let Some(plan) = Plan::of_refusal(&change.refusal) {
-        return with_plan(visit, draft, plan);
+        return with_plan(context, draft, plan);
     }
     let why = prose(&words::sentence(&change.refusal));
     let note = Note::new(Tone::Bad, "Nothing was changed.").advice(why);
-    let mut page = Page::new(visit, draft, Some(note));
+    let mut page = Page::new(context, draft, Some(note));
     for node in &change.nodes {
         for problem in &node.problems {
             // The lines of the node's own file are not those of the editor.
@@ -173,7 +173,7 @@ fn refused(visit: &Visit, draft: Draft, change: &pb::ConfigChange) -> Response {
     respond(StatusCode::BAD_REQUEST, &page)
 }
 
-fn planned(visit: &Visit, draft: Draft, change: pb::ConfigChange) -> Response {
+fn planned(context: &RequestContext, draft: Draft, change: pb::ConfigChange) -> Response {
     let mut remarks = Vec::new();
     if !change.left_out.is_empty() {
         let ignored = change.left_out.join(", ");
@@ -182,14 +182,14 @@ fn planned(visit: &Visit, draft: Draft, change: pb::ConfigChange) -> Response {
     }
     if !change.changed {
         let note = remarks.pop().unwrap_or(Note::new(Tone::Info, "This text is active already."));
-        return respond(StatusCode::OK, &Page::new(visit, draft, Some(note)));
+        return respond(StatusCode::OK, &Page::new(context, draft, Some(note)));
     }
-    with_plan(visit, draft, Plan::of(change, remarks))
+    with_plan(context, draft, Plan::of(change, remarks))
 }
 
-fn with_plan(visit: &Visit, draft: Draft, plan: Plan) -> Response {
+fn with_plan(context: &RequestContext, draft: Draft, plan: Plan) -> Response {
     let confirmation = draft.confirmation(plan.has_losses);
-    let page = Page { plan: Some((plan, confirmation)), ..Page::new(visit, draft, None) };
+    let page = Page { plan: Some((plan, confirmation)), ..Page::new(context, draft, None) };
     respond(StatusCode::OK, &page)
 }
 

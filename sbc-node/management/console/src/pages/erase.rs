@@ -14,11 +14,11 @@ use serde::Deserialize;
 use tonic::Code;
 
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::show::inline::{Inline, badge, code, join, prose, text};
 use crate::show::table::{Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{respond, words};
-use crate::visit::{Frame, Visit, Visitor};
 
 /// The node goes on after this time, and writes the result to the audit log.
 const ERASE_WITHIN: Duration = Duration::from_secs(1_800);
@@ -36,11 +36,11 @@ struct Page {
 }
 
 impl Page {
-    fn new(visit: &Visit) -> Page {
+    fn new(context: &RequestContext) -> Page {
         let titles =
             ["Node", "Result", "Calls", "Ladders", "Events", "Files", "Objects", "Stored messages"];
         Page {
-            frame: visit.frame("/search", "Erase a number").still(),
+            frame: context.frame("/search", "Erase a number").still(),
             number: String::new(),
             verdict: None,
             nodes: Table::new(&titles, "").numbers(2..8).wide(1),
@@ -50,23 +50,23 @@ impl Page {
     }
 }
 
-pub(crate) async fn show(visit: Visitor) -> Response {
-    respond(StatusCode::OK, &Page::new(&visit))
+pub(crate) async fn show(context: SharedContext) -> Response {
+    respond(StatusCode::OK, &Page::new(&context))
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Order {
+pub(crate) struct EraseForm {
     number: String,
     /// Anything but `erase` is a dry run.
     action: String,
 }
 
-pub(crate) async fn erase(visit: Visitor, Form(order): Form<Order>) -> Response {
-    let dry_run = order.action != "erase";
-    let request = pb::EraseRequest { number: order.number.clone(), dry_run };
-    let result = visit.ask.patiently(rpc!(ErasureClient.erase(request)), ERASE_WITHIN).await;
-    let mut page = Page { number: order.number, ..Page::new(&visit) };
+pub(crate) async fn erase(context: SharedContext, Form(form): Form<EraseForm>) -> Response {
+    let dry_run = form.action != "erase";
+    let request = pb::EraseRequest { number: form.number.clone(), dry_run };
+    let result = context.ask.patiently(rpc!(ErasureClient.erase(request)), ERASE_WITHIN).await;
+    let mut page = Page { number: form.number, ..Page::new(&context) };
     let reply = match result {
         Ok(reply) => reply,
         Err(status) => {

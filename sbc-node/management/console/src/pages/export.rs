@@ -19,62 +19,65 @@ use tonic::{Status, Streaming};
 use super::queue_report;
 use super::refusal::{explanation, http_status};
 use super::search::Filters;
-use crate::ask::{Question, rpc};
+use crate::ask::{NodeQuery, rpc};
+use crate::context::{RequestContext, SharedContext};
 use crate::show::inline::prose;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, words};
-use crate::visit::{Visit, Visitor};
 
 /// The timeout for the beginning of a file, which may come from a bucket.
 const BEGIN_WITHIN: Duration = Duration::from_secs(60);
 
-pub(crate) async fn call(visit: Visitor, Path((id, format)): Path<(String, String)>) -> Response {
+pub(crate) async fn call(
+    context: SharedContext,
+    Path((id, format)): Path<(String, String)>,
+) -> Response {
     let media_type = match format.as_str() {
         "pcap" => "application/vnd.tcpdump.pcap",
         _ => "text/plain; charset=utf-8",
     };
     let request = pb::ExportCallRequest { id, format };
-    match visit.ask.patiently(rpc!(ExportClient.call(request)), BEGIN_WITHIN).await {
+    match context.ask.patiently(rpc!(ExportClient.call(request)), BEGIN_WITHIN).await {
         Ok(file) => attachment(&file.name, media_type, file.data.into()),
-        Err(status) => refusal(&visit, &status),
+        Err(status) => refusal(&context, &status),
     }
 }
 
-pub(crate) async fn search(visit: Visitor, Query(filters): Query<Filters>) -> Response {
-    let request = match filters.whole_request(&visit.ask).await {
+pub(crate) async fn search(context: SharedContext, Query(filters): Query<Filters>) -> Response {
+    let request = match filters.whole_request(&context.ask).await {
         Ok(request) => request,
-        Err(why) => return refusal(&visit, &Status::invalid_argument(why)),
+        Err(why) => return refusal(&context, &Status::invalid_argument(why)),
     };
-    match begin(&visit, rpc!(ExportClient.search(request))).await {
+    match begin(&context, rpc!(ExportClient.search(request))).await {
         Ok((head, body)) => attachment(&head.name, "text/csv; charset=utf-8", body),
-        Err(status) => refusal(&visit, &status),
+        Err(status) => refusal(&context, &status),
     }
 }
 
 pub(crate) async fn queues(
-    visit: Visitor,
+    context: SharedContext,
     Path(table): Path<String>,
     Query(filter): Query<queue_report::Filter>,
 ) -> Response {
     let request = pb::ExportQueuesRequest { report: Some(filter.request()), table };
-    match visit.ask.patiently(rpc!(ExportClient.queues(request)), BEGIN_WITHIN).await {
+    match context.ask.patiently(rpc!(ExportClient.queues(request)), BEGIN_WITHIN).await {
         Ok(file) => attachment(&file.name, "text/csv; charset=utf-8", file.data.into()),
-        Err(status) => refusal(&visit, &status),
+        Err(status) => refusal(&context, &status),
     }
 }
 
 pub(crate) async fn recording(
-    visit: Visitor,
+    context: SharedContext,
     Path((id, part)): Path<(String, u32)>,
     headers: HeaderMap,
 ) -> Response {
     let wanted = headers.get(header::RANGE).and_then(|range| byte_range(range.to_str().ok()?));
     let (offset, length) = wanted.unwrap_or_default();
     let request = pb::ExportRecordingRequest { id, part, offset, length };
-    let (head, body) = match begin(&visit, rpc!(ExportClient.recording(request))).await {
+    let (head, body) = match begin(&context, rpc!(ExportClient.recording(request))).await {
         Ok(file) => file,
-        Err(status) => return refusal(&visit, &status),
+        Err(status) => return refusal(&context, &status),
     };
     let pb::FileRange { start, end, file_bytes } = head.range.unwrap_or_default();
     if start >= end {
@@ -101,17 +104,17 @@ pub(crate) struct BackupForm {
 }
 
 /// Answers a form, not a link, so that no other site can start the download of the secrets.
-pub(crate) async fn backup(visit: Visitor, Form(form): Form<BackupForm>) -> Response {
-    let chunks = match backup_chunks(&visit).await {
+pub(crate) async fn backup(context: SharedContext, Form(form): Form<BackupForm>) -> Response {
+    let chunks = match backup_chunks(&context).await {
         Ok(chunks) => chunks,
-        Err(status) => return refusal(&visit, &status),
+        Err(status) => return refusal(&context, &status),
     };
     let summary = chunks.last().and_then(|chunk| chunk.summary.as_ref());
     let warnings = summary.map(|summary| summary.warnings.join("; ")).unwrap_or_default();
     if !warnings.is_empty() && form.anyway.is_empty() {
-        let again = visit.button("/export/backup", "Download anyway", &[("anyway", "yes")], "");
+        let again = context.button("/export/backup", "Download anyway", &[("anyway", "yes")], "");
         let note = Note::new(Tone::Warn, prose(&words::sentence(&warnings))).advice(again);
-        return visit.problem(StatusCode::OK, "The backup has warnings", note);
+        return context.problem(StatusCode::OK, "The backup has warnings", note);
     }
     let data = stream::iter(chunks.into_iter().map(|chunk| chunk.data).map(Ok::<_, Status>));
     let name = format!("sbc-{}.backup", address::minute(unix_ms()).replace(':', ""));
@@ -119,9 +122,9 @@ pub(crate) async fn backup(visit: Visitor, Form(form): Form<BackupForm>) -> Resp
 }
 
 /// The whole backup, because only its last chunk has the warnings.
-async fn backup_chunks(visit: &Visit) -> Result<Vec<pb::BackupChunk>, Status> {
-    let question = rpc!(BackupClient.create(pb::CreateBackupRequest {}));
-    let mut replies = visit.ask.patiently(question, BEGIN_WITHIN).await?;
+async fn backup_chunks(context: &RequestContext) -> Result<Vec<pb::BackupChunk>, Status> {
+    let query = rpc!(BackupClient.create(pb::CreateBackupRequest {}));
+    let mut replies = context.ask.patiently(query, BEGIN_WITHIN).await?;
     let mut chunks = Vec::new();
     while let Some(chunk) = replies.message().await? {
         chunks.push(chunk);
@@ -148,10 +151,10 @@ fn byte_range(range: &str) -> Option<(i64, u64)> {
 /// The first chunk of a file, and all of its data. If a later chunk fails, the response breaks off,
 /// so that the browser reports a failed download.
 async fn begin(
-    visit: &Visit,
-    question: impl Question<Streaming<pb::ExportChunk>>,
+    context: &RequestContext,
+    query: impl NodeQuery<Streaming<pb::ExportChunk>>,
 ) -> Result<(pb::ExportChunk, Body), Status> {
-    let mut chunks = visit.ask.patiently(question, BEGIN_WITHIN).await?;
+    let mut chunks = context.ask.patiently(query, BEGIN_WITHIN).await?;
     let head = chunks.message().await?.unwrap_or_default();
     let all = stream::iter([Ok(head.clone())]).chain(chunks);
     Ok((head, Body::from_stream(all.map(|chunk| chunk.map(|chunk| chunk.data)))))
@@ -165,8 +168,8 @@ fn attachment(name: &str, media_type: &str, body: Body) -> Response {
     (headers, body).into_response()
 }
 
-fn refusal(visit: &Visit, status: &Status) -> Response {
-    visit.problem(http_status(status), "No download", explanation(status))
+fn refusal(context: &RequestContext, status: &Status) -> Response {
+    context.problem(http_status(status), "No download", explanation(status))
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@ use askama::Template;
 use serde::Deserialize;
 
 use crate::ask::Ask;
+use crate::context::Frame;
 use crate::show::inline::Inline;
 use crate::show::pager::Pager;
 use crate::show::table::{Choice, Choices, Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, words};
-use crate::visit::Frame;
 
 #[derive(Template)]
 #[template(path = "list.html")]

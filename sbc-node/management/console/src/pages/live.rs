@@ -12,9 +12,9 @@ use serde::Deserialize;
 
 use super::calls;
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, SharedContext, back_to};
 use crate::show::table::Table;
 use crate::show::{respond, words};
-use crate::visit::{Frame, Visitor, back_to};
 
 #[derive(Template)]
 #[template(path = "live.html")]
@@ -31,9 +31,9 @@ pub(crate) struct Filter {
     filter: String,
 }
 
-pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Response {
+pub(crate) async fn show(context: SharedContext, Query(query): Query<Filter>) -> Response {
     let filter = query.filter.trim();
-    let live = calls::live(&visit, &calls::significant(filter)).await;
+    let live = calls::live(&context, &calls::significant(filter)).await;
     let mut summary = match live.is_known {
         true => format!("{} in progress", words::several(live.total, "call")),
         false => "The calls in progress are not known".to_owned(),
@@ -45,9 +45,9 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Respons
     if silent > 0 {
         summary += &format!("; audio is missing in {} of those shown", words::count(silent as u64));
     }
-    let calls = calls::live_table(&visit, &live.calls);
+    let calls = calls::live_table(&context, &live.calls);
     let calls = if live.is_known { calls } else { calls.unknown() };
-    let frame = visit.frame("/calls", "Live calls");
+    let frame = context.frame("/calls", "Live calls");
     respond(StatusCode::OK, &Page { frame, filter, summary, calls })
 }
 
@@ -62,8 +62,8 @@ pub(crate) struct Change {
     to: String,
 }
 
-pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
-    back_to(&change.back, carry_out(&visit.ask, &change).await)
+pub(crate) async fn change(context: SharedContext, Form(change): Form<Change>) -> Response {
+    back_to(&change.back, carry_out(&context.ask, &change).await)
 }
 
 async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {

@@ -40,11 +40,11 @@ pub(crate) mod versions;
 use axum::http::StatusCode;
 use axum::response::Response;
 
+use crate::context::SharedContext;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
-use crate::visit::Visitor;
 
-pub(crate) async fn not_found(visit: Visitor) -> Response {
+pub(crate) async fn not_found(context: SharedContext) -> Response {
     let note = Note::new(Tone::Warn, "The console has no page at this address.");
-    visit.problem(StatusCode::NOT_FOUND, "No such page", note)
+    context.problem(StatusCode::NOT_FOUND, "No such page", note)
 }

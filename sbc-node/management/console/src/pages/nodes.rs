@@ -14,13 +14,13 @@ use sbc_record::peers::INTERNAL_HOST;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, SharedContext, back_to};
 use crate::show::inline::{Inline, badge, code, join, link, prose, state, text};
 use crate::show::table::{Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
 use crate::show::{address, respond};
-use crate::visit::{Frame, Visitor, back_to};
 
 /// From this share of a resource on, its figure is marked.
 const SCARCE_SHARE: f64 = 0.9;
@@ -82,7 +82,7 @@ impl Members<'_> {
     }
 
     /// Whether another node can take the calls of `name`. That needs a majority.
-    fn has_heir(&self, name: &str) -> bool {
+    fn has_successor(&self, name: &str) -> bool {
         let Some(cluster) = &self.cluster else { return false };
         cluster.quorum && cluster.has_other_node_up(self.member(name).map_or(0, |node| node.id))
     }
@@ -214,8 +214,8 @@ struct ListPage {
     cluster: Option<Facts>,
 }
 
-pub(crate) async fn list(visit: Visitor) -> Response {
-    let members = Members::ask(&visit.ask).await;
+pub(crate) async fn list(context: SharedContext) -> Response {
+    let members = Members::ask(&context.ask).await;
     let mut addresses = Table::new(&["Address", "Group", "Held by"], "")
         .wide(2)
         .numbers(1..2)
@@ -236,7 +236,7 @@ pub(crate) async fn list(visit: Visitor) -> Response {
         facts.add("Protected calls", words::count(cluster.dialogs));
         facts
     });
-    let frame = visit.frame("/nodes", "Nodes");
+    let frame = context.frame("/nodes", "Nodes");
     let (nodes, load) = (members.table(), members.load_table());
     respond(StatusCode::OK, &ListPage { frame, nodes, load, addresses, cluster })
 }
@@ -252,19 +252,19 @@ struct NodePage {
     button: Inline,
 }
 
-pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
-    let members = Members::ask(&visit.ask).await;
+pub(crate) async fn show(context: SharedContext, Path(name): Path<String>) -> Response {
+    let members = Members::ask(&context.ask).await;
     if !members.names.contains(&name.as_str()) {
         let note = Note::new(Tone::Warn, format!("The cluster has no node {name}."));
-        return visit.problem(StatusCode::NOT_FOUND, "No such node", note);
+        return context.problem(StatusCode::NOT_FOUND, "No such node", note);
     }
     let button = |label, action, question: &str| {
-        visit.button("/change/node", label, &[("name", &name), ("action", action)], question)
+        context.button("/change/node", label, &[("name", &name), ("action", action)], question)
     };
     let (drain, button) = match members.state(&name) {
         "up" => {
             let question = format!("Drain {name}?");
-            (consequences(&visit.ask, &name).await, button("Drain", "drain", &question))
+            (consequences(&context.ask, &name).await, button("Drain", "drain", &question))
         }
         word @ ("draining" | "drained") => {
             let note = Note::new(Tone::Warn, format!("The node is {word}: it rejects new calls."));
@@ -281,7 +281,7 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
         listeners: listeners(members.status(&name)),
         drain,
         button,
-        frame: visit.frame("/nodes", format!("Node {name}")),
+        frame: context.frame("/nodes", format!("Node {name}")),
     };
     respond(StatusCode::OK, &page)
 }
@@ -371,10 +371,10 @@ pub(crate) struct Drain {
     action: String,
 }
 
-pub(crate) async fn drain(visit: Visitor, Form(drain): Form<Drain>) -> Response {
+pub(crate) async fn drain(context: SharedContext, Form(drain): Form<Drain>) -> Response {
     let result = match drain.action.as_str() {
-        "drain" => begin_drain(&visit.ask, &drain.name).await,
-        "undo" => end_drain(&visit.ask, &drain.name).await,
+        "drain" => begin_drain(&context.ask, &drain.name).await,
+        "undo" => end_drain(&context.ask, &drain.name).await,
         action => Err(format!("There is no action {action:?} for a node.")),
     };
     back_to(&drain.back, result)
@@ -384,7 +384,7 @@ async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
     let members = Members::ask(ask).await;
     ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false, will_stop: false })))
         .await?;
-    if !members.has_heir(name) {
+    if !members.has_successor(name) {
         return Ok(format!("Node {name} rejects new calls. Active calls continue until they end."));
     }
     let itself = pb::ClusterDrainRequest { node: 0, undo: false };

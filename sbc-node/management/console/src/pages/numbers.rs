@@ -13,11 +13,11 @@ use super::edit::Subject;
 use super::edit::rows::{BlockedCaller, Number};
 use super::refusal::explanation;
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::show::inline::{Inline, link, text};
 use crate::show::pager::{PAGE_ROWS, Pager};
 use crate::show::table::{Note, Table};
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor};
 
 #[derive(Template)]
 #[template(path = "numbers.html")]
@@ -62,9 +62,9 @@ struct RowsPage {
     rows: Table,
 }
 
-pub(crate) async fn numbers(visit: Visitor, Query(part): Query<Part>) -> Response {
-    let reply = visit.ask.read(rpc!(ProvisioningClient.list_numbers(part.request()))).await;
-    let (target, label) = match visit.ask.tenant() {
+pub(crate) async fn numbers(context: SharedContext, Query(part): Query<Part>) -> Response {
+    let reply = context.ask.read(rpc!(ProvisioningClient.list_numbers(part.request()))).await;
+    let (target, label) = match context.ask.tenant() {
         Some(_) => ("User, group or queue", "Number or user"),
         None => ("Trunk or group", "Number, trunk or group"),
     };
@@ -74,28 +74,29 @@ pub(crate) async fn numbers(visit: Visitor, Query(part): Query<Part>) -> Respons
         for row in &reply.numbers {
             let others = link(address::with_query(Number::LIST, &[("to", &row.to)]), &row.to);
             let cells = [text(&row.number), others, text(&row.fallback)];
-            rows.linked_row(visit.form_of::<Number>(&row.number), cells);
+            rows.linked_row(context.form_of::<Number>(&row.number), cells);
         }
         RowsPage { total: reply.total, next: reply.next, rows }
     });
-    page::<Number>(&visit, "Numbers", label, &part, listed)
+    page::<Number>(&context, "Numbers", label, &part, listed)
 }
 
-pub(crate) async fn blocked_callers(visit: Visitor, Query(part): Query<Part>) -> Response {
-    let reply = visit.ask.read(rpc!(ProvisioningClient.list_blocked_callers(part.request()))).await;
+pub(crate) async fn blocked_callers(context: SharedContext, Query(part): Query<Part>) -> Response {
+    let reply =
+        context.ask.read(rpc!(ProvisioningClient.list_blocked_callers(part.request()))).await;
     let listed = reply.map(|reply| {
         let mut rows = Table::new(&["Number", "Note"], "No such caller is blocked.").wide(1);
         for row in &reply.callers {
             let cells = [text(&row.number), text(&row.note)];
-            rows.linked_row(visit.form_of::<BlockedCaller>(&row.number), cells);
+            rows.linked_row(context.form_of::<BlockedCaller>(&row.number), cells);
         }
         RowsPage { total: reply.total, next: reply.next, rows }
     });
-    page::<BlockedCaller>(&visit, "Blocked callers", "Number or note", &part, listed)
+    page::<BlockedCaller>(&context, "Blocked callers", "Number or note", &part, listed)
 }
 
 fn page<S: Subject>(
-    visit: &Visit,
+    context: &RequestContext,
     title: &str,
     label: &'static str,
     part: &Part,
@@ -107,7 +108,7 @@ fn page<S: Subject>(
     let count = words::several(total, S::NOUN);
     let filters = [("filter", part.filter.as_str()), ("to", part.to.as_str())];
     let page = Page {
-        frame: visit.frame(S::LIST, title).still(),
+        frame: context.frame(S::LIST, title).still(),
         label,
         filter: &part.filter,
         note,
@@ -116,7 +117,7 @@ fn page<S: Subject>(
             ("", _) => format!("{count} found"),
             (to, _) => format!("{count} of {to}"),
         },
-        add: visit.link_to_add::<S>(),
+        add: context.link_to_add::<S>(),
         rows,
         pager: Pager::by_key(S::LIST, &filters, &part.after, &next, total),
     };

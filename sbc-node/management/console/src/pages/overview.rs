@@ -14,6 +14,7 @@ use super::period::Period;
 use super::trunks::{self, Trunk};
 use super::{alarms, calls, marks, totals, versions};
 use crate::ask::{Ask, Gap};
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::show::chart::Chart;
 use crate::show::inline::{Inline, badge, link, prose, state, text};
 use crate::show::table::{Figure, Figures, Note, Table};
@@ -21,7 +22,6 @@ use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
 use crate::show::{address, respond};
-use crate::visit::{Frame, Visit, Visitor};
 
 /// The causes are counted among this many failed calls.
 const FAILED_CALLS_MAX: u32 = 200;
@@ -56,10 +56,10 @@ struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    async fn ask(visit: &Visit, ask: &'a Ask, period: &Period) -> Survey<'a> {
+    async fn ask(context: &RequestContext, ask: &'a Ask, period: &Period) -> Survey<'a> {
         let points = ask.has_calls().then(|| period.points(ask, pb::CurvesRequest::default()));
         let (unconfirmed, members, alarms, trunks, points) = tokio::join!(
-            versions::unconfirmed(visit, ask),
+            versions::unconfirmed(context, ask),
             Members::ask(ask),
             alarms::current(ask),
             trunks::all(ask),
@@ -90,9 +90,9 @@ impl<'a> Survey<'a> {
     }
 }
 
-pub(crate) async fn show(visit: Visitor) -> Response {
+pub(crate) async fn show(context: SharedContext) -> Response {
     // The overview is about nodes and trunks.
-    if visit.ask.tenant().is_some() {
+    if context.ask.tenant().is_some() {
         return Redirect::to("/calls").into_response();
     }
     let period = Period::new("1h");
@@ -102,8 +102,9 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         limit: FAILED_CALLS_MAX,
         ..Default::default()
     };
-    let asked: Vec<_> = visit.asks().iter().map(|ask| Survey::ask(&visit, ask, &period)).collect();
-    let (surveys, failed) = tokio::join!(join_all(asked), calls::past(&visit, failed));
+    let asked: Vec<_> =
+        context.asks().iter().map(|ask| Survey::ask(&context, ask, &period)).collect();
+    let (surveys, failed) = tokio::join!(join_all(asked), calls::past(&context, failed));
     let failed = failed.map(|failed| failed.page);
     let counted = match &failed {
         Some(failed) if !failed.next_page.is_empty() => format!("the last {}", failed.calls.len()),
@@ -112,27 +113,27 @@ pub(crate) async fn show(visit: Visitor) -> Response {
     let points = totals::together(surveys.iter().flat_map(|survey| &survey.points));
     let total = totals::total(&period.curve(&points, ""));
     let (charts, worst_audio) =
-        tokio::join!(charts(&visit, &period, &points), worst_audio(&visit, &period, &total));
-    let mut figures = figures(&visit, &period, &surveys, &total, worst_audio.as_deref());
-    if visit.asks().iter().filter(|ask| ask.has_calls()).all(Ask::lacks_history) {
+        tokio::join!(charts(&context, &period, &points), worst_audio(&context, &period, &total));
+    let mut figures = figures(&context, &period, &surveys, &total, worst_audio.as_deref());
+    if context.asks().iter().filter(|ask| ask.has_calls()).all(Ask::lacks_history) {
         figures.forget(1..4);
     }
-    let mut troubles = troubles(&visit, &period, &surveys);
+    let mut troubles = troubles(&context, &period, &surveys);
     if troubles.is_empty() {
         troubles.extend(poor_calls(&period, &total, worst_audio.as_deref()));
     }
     if troubles.is_empty() {
-        troubles.push(all_clear(&visit, &surveys));
+        troubles.push(all_clear(&context, &surveys));
     }
     for unconfirmed in surveys.iter().rev().filter_map(|survey| survey.unconfirmed.clone()) {
         troubles.retain(|note| note.tone != Tone::Good);
         troubles.insert(0, unconfirmed);
     }
-    let cards = match (&visit.fleet.merged, &surveys[..]) {
+    let cards = match (&context.fleet.merged, &surveys[..]) {
         (None, [Survey { members, .. }]) => {
             vec![("nodes", "Nodes", members.table()), ("load", "Load", members.load_table())]
         }
-        (_, _) => vec![("cells", "Cells", cells(&visit, &period, &surveys))],
+        (_, _) => vec![("cells", "Cells", cells(&context, &period, &surveys))],
     };
     let page = Page {
         troubles,
@@ -142,30 +143,35 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         counted,
         failed_calls: period.search(&[("outcome", "failed")]),
         cards,
-        frame: visit.frame("/", "Overview"),
+        frame: context.frame("/", "Overview"),
     };
     respond(StatusCode::OK, &page)
 }
 
 /// The last hour, or only its last quarter if that has all the calls, as on a new cluster.
-async fn charts(visit: &Visit, hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
+async fn charts(context: &RequestContext, hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
     let quarter = Period::new("15m");
     let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
     let period = if is_young { &quarter } else { hour };
     let curve = period.curve(points, "");
     let [concurrent, rate] = totals::load_charts(|| period.steps(&[]), &period.spans(), &curve);
     let calls = totals::calls_chart(period.step_name(), period.steps(&[]), &curve);
-    let asked: Vec<_> = visit.asks().iter().map(|ask| marks::of_period(ask, period, "")).collect();
+    let asked: Vec<_> =
+        context.asks().iter().map(|ask| marks::of_period(ask, period, "")).collect();
     let marks = join_all(asked).await.concat();
     [calls, concurrent, rate].map(|chart| chart.marked(&marks))
 }
 
 /// The trunk from which the most calls had bad audio.
-async fn worst_audio(visit: &Visit, period: &Period, total: &pb::CallSums) -> Option<String> {
+async fn worst_audio(
+    context: &RequestContext,
+    period: &Period,
+    total: &pb::CallSums,
+) -> Option<String> {
     if totals::bad_audio(total) == 0 {
         return None;
     }
-    let asks = visit.asks().iter().filter(|ask| ask.has_calls());
+    let asks = context.asks().iter().filter(|ask| ask.has_calls());
     let asked: Vec<_> = asks.map(|ask| period.trunk_sums(ask, "")).collect();
     let mut bad_calls = BTreeMap::<String, u64>::new();
     for own in join_all(asked).await.into_iter().flatten().flat_map(|reply| reply.trunks) {
@@ -178,9 +184,9 @@ async fn worst_audio(visit: &Visit, period: &Period, total: &pb::CallSums) -> Op
 }
 
 /// The worst first.
-fn troubles(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Vec<Note> {
+fn troubles(context: &RequestContext, period: &Period, surveys: &[Survey<'_>]) -> Vec<Note> {
     let mut notes = Vec::new();
-    for gap in &visit.fleet.gaps {
+    for gap in &context.fleet.gaps {
         if let Gap::Cell { name, .. } = gap {
             let what = format!("Cell {name} gives no answer.");
             notes.push(Note::new(Tone::Bad, what).advice("Its figures are left out here."));
@@ -197,7 +203,7 @@ fn troubles(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Vec<Note>
 }
 
 /// A row for each cell and front of the fleet's file.
-fn cells(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Table {
+fn cells(context: &RequestContext, period: &Period, surveys: &[Survey<'_>]) -> Table {
     let titles =
         ["Cell", "State", "Nodes up", "Calls", "Calls per second", "Failed", "Alarms", "CPU"];
     let mut table = Table::new(&titles, "").numbers(2..8).narrow(&[0, 1], &[2, 3, 6]);
@@ -206,7 +212,7 @@ fn cells(visit: &Visit, period: &Period, surveys: &[Survey<'_>]) -> Table {
     let disabled =
         fronts.flat_map(|front| &front.trunks).filter(|(_, it)| !it.disabled_on().is_empty());
     let drained: Vec<&str> = disabled.filter_map(|(name, _)| name.strip_prefix("cell:")).collect();
-    for name in &visit.fleet.names {
+    for name in &context.fleet.names {
         let mut row = vec![text(name)];
         match surveys.iter().find(|survey| survey.ask.cell() == Some(name)) {
             Some(Survey { ask, members, alarms, points, .. }) => {
@@ -303,14 +309,14 @@ fn alarm_note(
 }
 
 /// The note for a page without troubles. It is green only if none can have been missed.
-fn all_clear(visit: &Visit, surveys: &[Survey<'_>]) -> Note {
+fn all_clear(context: &RequestContext, surveys: &[Survey<'_>]) -> Note {
     let unsure = Note::new(Tone::Warn, "The state of the cluster is not fully known.");
     // A node without history still reports its alarms.
     let is_harmless = |gap: &Gap| matches!(gap, Gap::Node { reason, .. } if reason.starts_with("keeps no history"));
     let is_known = |Survey { ask, members, .. }: &Survey<'_>| {
         !members.statuses.is_empty() && ask.gaps().iter().all(is_harmless)
     };
-    if !visit.fleet.gaps.is_empty() || !surveys.iter().all(is_known) {
+    if !context.fleet.gaps.is_empty() || !surveys.iter().all(is_known) {
         return unsure.advice("No alarm was reported, but this page lacks the data named above.");
     }
     // The release that began to report its load also began to judge calls.
@@ -369,7 +375,7 @@ fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
 }
 
 fn figures(
-    visit: &Visit,
+    context: &RequestContext,
     period: &Period,
     surveys: &[Survey<'_>],
     total: &pb::CallSums,
@@ -422,8 +428,8 @@ fn figures(
             "Nodes up",
             format!("{up} of {nodes}"),
             match all().next().and_then(|members| members.cluster.as_ref()) {
-                _ if visit.fleet.merged.is_some() => {
-                    format!("in {} of {} clusters", surveys.len(), visit.fleet.names.len())
+                _ if context.fleet.merged.is_some() => {
+                    format!("in {} of {} clusters", surveys.len(), context.fleet.names.len())
                 }
                 Some(cluster) if cluster.quorum => "with a majority".to_owned(),
                 Some(_) => "no majority".to_owned(),

@@ -12,13 +12,13 @@ use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, series};
 use super::{calls, marks, trunks};
 use crate::ask::rpc;
+use crate::context::{Frame, SharedContext};
 use crate::show::chart::{Chart, Strip};
 use crate::show::inline::text;
 use crate::show::respond;
 use crate::show::table::{Choices, Table};
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
-use crate::visit::{Frame, Visitor};
 
 const BAD_CALLS_SHOWN: u32 = 10;
 /// The cause by which the history finds the calls with bad audio.
@@ -47,8 +47,8 @@ pub(crate) struct Filter {
     trunk: String,
 }
 
-pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Query(filter): Query<Filter>) -> Response {
+    let ask = &context.ask;
     let period = Period::of(&filter.period, "1h");
     let trunk = &filter.trunk;
     let bad = pb::SearchCallsRequest {
@@ -90,7 +90,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         by_trunk,
         bad_calls,
         all_bad_calls: period.search(&[("trunk", trunk), ("cause", BAD_AUDIO)]),
-        frame: visit.frame("/quality", "Quality"),
+        frame: context.frame("/quality", "Quality"),
     };
     respond(StatusCode::OK, &page)
 }

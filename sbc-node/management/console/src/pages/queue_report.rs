@@ -13,12 +13,12 @@ use serde::Deserialize;
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::refusal::{explanation, http_status};
 use crate::ask::rpc;
+use crate::context::{Frame, SharedContext};
 use crate::show::inline::{Inline, badge, text};
 use crate::show::table::{Choices, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visitor};
 
 pub(super) const PATH: &str = "/queues/report";
 const REPORT_WITHIN: Duration = Duration::from_secs(60);
@@ -61,12 +61,12 @@ impl Filter {
     }
 }
 
-pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
-    let question = rpc!(QueuesClient.report(filter.request()));
-    let report = match visit.ask.read_within(question, REPORT_WITHIN).await {
+pub(crate) async fn show(context: SharedContext, Query(filter): Query<Filter>) -> Response {
+    let query = rpc!(QueuesClient.report(filter.request()));
+    let report = match context.ask.read_within(query, REPORT_WITHIN).await {
         Ok(report) => report,
         Err(status) => {
-            return visit.problem(http_status(&status), "No report", explanation(&status));
+            return context.problem(http_status(&status), "No report", explanation(&status));
         }
     };
     let period = filter.period();
@@ -84,7 +84,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     }
     let note = |gap: &String| Note::new(Tone::Warn, format!("Calls may be missing: {gap}."));
     let page = Page {
-        frame: visit.frame("/queues", "Report on queues").still(),
+        frame: context.frame("/queues", "Report on queues").still(),
         name: filter.name.clone(),
         periods: period.choices(PATH, &only),
         range: period.fields(),

@@ -16,10 +16,10 @@ use super::edit::{SAVE_WITHIN, Subject};
 use super::refusal::{explanation, http_status};
 use crate::access::guard::Upload;
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::show::inline::{Inline, text};
 use crate::show::table::Table;
 use crate::show::{respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 pub(crate) const PATH: &str = "/queues/setup";
 
@@ -34,11 +34,11 @@ struct Page {
     sounds: Table,
 }
 
-pub(crate) async fn show(visit: Visitor) -> Response {
-    let all = match entry::list(&visit.ask, &["queue", "ring-group", "sound"]).await {
+pub(crate) async fn show(context: SharedContext) -> Response {
+    let all = match entry::list(&context.ask, &["queue", "ring-group", "sound"]).await {
         Ok(reply) => reply.entries,
         Err(status) => {
-            return visit.problem(http_status(&status), "No forms", explanation(&status));
+            return context.problem(http_status(&status), "No forms", explanation(&status));
         }
     };
     let of = |section: &'static str| all.iter().filter(move |entry| entry.section == section);
@@ -47,16 +47,16 @@ pub(crate) async fn show(visit: Visitor) -> Response {
     let mut sounds = Table::new(&["Prompt", "File or tones", ""], "There are no prompts.");
     for sound in of("sound") {
         let question = format!("Remove the prompt {}?", sound.name);
-        let remove = visit.button("/change/sound", "Remove", &[("name", &sound.name)], &question);
+        let remove = context.button("/change/sound", "Remove", &[("name", &sound.name)], &question);
         let source = summary(sound, "file") + &summary(sound, "tones");
         sounds.row([text(&sound.name), text(source), remove]);
     }
     let page = Page {
-        frame: visit.frame("/queues", "Queues, ring groups and prompts").still(),
-        add_queue: visit.link_to_add::<Queue>(),
-        queues: fill::<Queue>(&visit, queues, of("queue"), "agents"),
-        add_group: visit.link_to_add::<RingGroup>(),
-        groups: fill::<RingGroup>(&visit, groups, of("ring-group"), "members"),
+        frame: context.frame("/queues", "Queues, ring groups and prompts").still(),
+        add_queue: context.link_to_add::<Queue>(),
+        queues: fill::<Queue>(&context, queues, of("queue"), "agents"),
+        add_group: context.link_to_add::<RingGroup>(),
+        groups: fill::<RingGroup>(&context, groups, of("ring-group"), "members"),
         sounds,
     };
     respond(StatusCode::OK, &page)
@@ -67,23 +67,26 @@ fn summary(own: &pb::DocumentEntry, key: &str) -> String {
 }
 
 fn fill<'a, S: Subject>(
-    visit: &Visit,
+    context: &RequestContext,
     mut table: Table,
     entries: impl Iterator<Item = &'a pb::DocumentEntry>,
     parties: &str,
 ) -> Table {
     for entry in entries {
         let cells = [&entry.name, &summary(entry, parties), &summary(entry, "fallback")].map(text);
-        table.linked_row(visit.form_of::<S>(&entry.name), cells);
+        table.linked_row(context.form_of::<S>(&entry.name), cells);
     }
     table
 }
 
-pub(crate) async fn upload(visit: Visitor, Extension(upload): Extension<Upload>) -> Response {
+pub(crate) async fn upload(
+    context: SharedContext,
+    Extension(upload): Extension<Upload>,
+) -> Response {
     let name = upload.fields.get("name").map_or("", |name| name.trim()).to_owned();
     let done = format!("The prompt {name} is saved.");
     let request = pb::UploadSoundRequest { name, data: upload.file };
-    back(&done, visit.ask.patiently(rpc!(EntriesClient.upload(request)), 2 * SAVE_WITHIN).await)
+    back(&done, context.ask.patiently(rpc!(EntriesClient.upload(request)), 2 * SAVE_WITHIN).await)
 }
 
 #[derive(Default, Deserialize)]
@@ -93,13 +96,13 @@ pub(crate) struct Removal {
 }
 
 pub(crate) async fn remove_sound(
-    visit: Visitor,
+    context: SharedContext,
     Form(Removal { name }): Form<Removal>,
 ) -> Response {
     let done = format!("The prompt {name} is removed.");
     let (section, action) = ("sound".to_owned(), "remove".to_owned());
     let request = pb::ChangeEntryRequest { section, name, action, ..Default::default() };
-    back(&done, visit.ask.patiently(rpc!(EntriesClient.change(request)), SAVE_WITHIN).await)
+    back(&done, context.ask.patiently(rpc!(EntriesClient.change(request)), SAVE_WITHIN).await)
 }
 
 fn back(done: &str, result: Result<pb::ChangeEntryReply, Status>) -> Response {

@@ -12,11 +12,11 @@ use serde::Deserialize;
 use super::edit::queue::Queue;
 use super::{edit, queue_report, queue_setup};
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::show::inline::{Inline, badge, join, link, text};
 use crate::show::table::Table;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 const PATH: &str = "/queues";
 /// The callers of each queue that are shown.
@@ -40,16 +40,16 @@ pub(crate) struct Only {
     name: String,
 }
 
-pub(crate) async fn show(visit: Visitor, Query(Only { name }): Query<Only>) -> Response {
+pub(crate) async fn show(context: SharedContext, Query(Only { name }): Query<Only>) -> Response {
     let title = if name.is_empty() { "Queues".to_owned() } else { format!("Queue {name}") };
     let mut links =
         vec![link(address::with_query(queue_report::PATH, &[("name", &name)]), "Report")];
-    if visit.is_in(edit::audience::<Queue>()) {
+    if context.is_in(edit::audience::<Queue>()) {
         links.push(link(queue_setup::PATH, "Set up"));
     }
     let is_filtered = !name.is_empty();
     let request = pb::ListQueuesRequest { name, limit: CALLERS_MAX };
-    let reply = visit.ask.one(visit.ask.here(), rpc!(QueuesClient.list(request))).await;
+    let reply = context.ask.one(context.ask.here(), rpc!(QueuesClient.list(request))).await;
     let is_known = reply.is_some();
     let known = |table: Table| if is_known { table } else { table.unknown() };
     let reply = reply.unwrap_or_default();
@@ -59,12 +59,12 @@ pub(crate) async fn show(visit: Visitor, Query(Only { name }): Query<Only>) -> R
     }
     let only = reply.queues.first().filter(|_| is_filtered).map_or("", |queue| &queue.name);
     let page = Page {
-        frame: visit.frame(PATH, title),
+        frame: context.frame(PATH, title),
         links: join(links, " "),
         queues: known(queues(&reply.queues)),
         waiting,
         callers: known(callers(&reply.queues)),
-        agents: known(agents(&visit, &reply.agents, only)),
+        agents: known(agents(&context, &reply.agents, only)),
         parked: known(parked(&reply.slots)),
     };
     respond(StatusCode::OK, &page)
@@ -135,7 +135,7 @@ fn callers(queues: &[pb::QueueInfo]) -> Table {
 }
 
 /// `only` is the queue that the page shows; empty for all.
-fn agents(visit: &Visit, all: &[pb::AgentInfo], only: &str) -> Table {
+fn agents(context: &RequestContext, all: &[pb::AgentInfo], only: &str) -> Table {
     let titles = ["Agent", "State", "Queues", "Last call", ""];
     let table = Table::new(&titles, "No queue has an agent.").wide(2).numbers(3..5);
     let mut table = table.narrow(&[0, 1], &[3, 4]);
@@ -156,20 +156,20 @@ fn agents(visit: &Visit, all: &[pb::AgentInfo], only: &str) -> Table {
             state,
             text(agent.queues.join(", ")),
             text(last.unwrap_or_default()),
-            buttons(visit, agent, only),
+            buttons(context, agent, only),
         ]);
     }
     table
 }
 
-fn buttons(visit: &Visit, agent: &pb::AgentInfo, only: &str) -> Inline {
+fn buttons(context: &RequestContext, agent: &pb::AgentInfo, only: &str) -> Inline {
     let name = agent.name.as_str();
     let button = |label, action: &str| {
         let queue = if matches!(action, "login" | "logout") { only } else { "" };
         let fields = [("name", name), ("action", action), ("queue", queue)];
         let scope =
             if queue.is_empty() { String::new() } else { format!(", for queue {queue} only") };
-        visit.button("/change/agent", label, &fields, &format!("{label} {name}{scope}?"))
+        context.button("/change/agent", label, &fields, &format!("{label} {name}{scope}?"))
     };
     if !agent.logged_in || agent.logged_out_of.iter().any(|queue| queue == only) {
         return button("Log in", "login");
@@ -200,7 +200,7 @@ pub(crate) struct Change {
 }
 
 pub(crate) async fn change(
-    visit: Visitor,
+    context: SharedContext,
     Form(Change { back, name, action, queue }): Form<Change>,
 ) -> Response {
     let (logged_in, paused, done) = match action.as_str() {
@@ -211,6 +211,7 @@ pub(crate) async fn change(
         _ => return back_to(&back, Err(format!("There is no action {action:?} for an agent."))),
     };
     let request = pb::SetAgentRequest { name, logged_in, paused, queue };
-    let changed = visit.ask.change(visit.ask.here(), rpc!(QueuesClient.set_agent(request))).await;
+    let changed =
+        context.ask.change(context.ask.here(), rpc!(QueuesClient.set_agent(request))).await;
     back_to(&back, changed.map(|agent| format!("Agent {} {done}.", agent.name)))
 }

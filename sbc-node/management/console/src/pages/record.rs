@@ -6,10 +6,11 @@ use sbc_files::names;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::peers::{self, WAITING_ROOM_TRUNK};
-use sbc_record::{Media, Place, ShownCall, Side, story};
+use sbc_record::{CallEndpoint, Media, ShownCall, Side, story};
 use serde_json::Value;
 
 use super::totals;
+use crate::context::RequestContext;
 use crate::show::address;
 use crate::show::inline::{Inline, badge, code, join, link, state, text};
 use crate::show::ladder::{Flow, Ladder};
@@ -17,7 +18,6 @@ use crate::show::table::{Facts, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
-use crate::visit::Visit;
 
 /// A note without a side that is this close to a takeover is taken as the new node's note of that
 /// takeover.
@@ -39,21 +39,21 @@ fn time(at: Option<Utc>) -> Inline {
     at.map(|at| Time::short(at.0).into()).unwrap_or_default()
 }
 
-pub(super) fn trunk_link(visit: &Visit, name: &str) -> Inline {
-    if visit.ask.tenant().is_some() { text(name) } else { link(address::trunk(name), name) }
+pub(super) fn trunk_link(context: &RequestContext, name: &str) -> Inline {
+    if context.ask.tenant().is_some() { text(name) } else { link(address::trunk(name), name) }
 }
 
 pub(super) fn queue_link(name: &str) -> Inline {
     link(address::with_query("/queues", &[("name", name)]), name)
 }
 
-fn place(visit: &Visit, place: Place<'_>) -> Inline {
-    match place {
-        Place::Internal(room) if !room.kind.is_gateway() => {
+fn endpoint(context: &RequestContext, endpoint: CallEndpoint<'_>) -> Inline {
+    match endpoint {
+        CallEndpoint::Internal(room) if !room.kind.is_gateway() => {
             text(format!("{} ", room.kind.as_str())) + queue_link(&room.name)
         }
-        Place::Internal(_) | Place::Sip { .. } => {
-            join([trunk_link(visit, place.name()), code(place.address())], " at ")
+        CallEndpoint::Internal(_) | CallEndpoint::Sip { .. } => {
+            join([trunk_link(context, endpoint.name()), code(endpoint.address())], " at ")
         }
     }
 }
@@ -71,19 +71,20 @@ pub(super) fn caller(from: &str, name: &str) -> Inline {
     join([party_link(from), text(printable::line(name))], " ")
 }
 
-pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
-    let place = |side| record.place_of(side).map(|own| place(visit, own)).unwrap_or_default();
+pub(super) fn facts(context: &RequestContext, record: &ShownCall) -> Facts {
+    let endpoint =
+        |side| record.endpoint_of(side).map(|own| endpoint(context, own)).unwrap_or_default();
     let mut facts = Facts::default();
     if let Some(Utc(ms)) = record.started {
         let utc = Time::minute(ms).text();
         facts.add("Began", Inline::from(Time::full(ms)).detail(format!("{utc} UTC")));
     }
     let caller = caller(&record.from, record.from_name.as_deref().unwrap_or_default());
-    facts.add("Caller", caller.detail(place(Side::Caller)));
+    facts.add("Caller", caller.detail(endpoint(Side::Caller)));
     if let Some(uri) = record.asserted_caller() {
         facts.add("Asserted caller", party_link(uri));
     }
-    facts.add("Called", party_link(&record.dialled).detail(place(Side::Callee)));
+    facts.add("Called", party_link(&record.dialled).detail(endpoint(Side::Callee)));
     facts.add("Route", shown(record.route.as_ref()));
     if record.status != 0 {
         facts.add("Response", format!("{} {}", record.status, record.reason));
@@ -116,8 +117,8 @@ pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
 /// The ladder of a call: the messages of both legs, the received media, and the takeovers.
 pub(super) fn ladder(record: &ShownCall, events: &[pb::TraceEvent]) -> Ladder {
     let trunk_at = |address: &str| {
-        let mut places = record.ends().map(|(trunk, peer)| record.place(trunk, peer));
-        let name = places.find(|place| place.address() == address)?.name();
+        let mut endpoints = record.ends().map(|(trunk, peer)| record.endpoint(trunk, peer));
+        let name = endpoints.find(|endpoint| endpoint.address() == address)?.name();
         (!name.is_empty()).then(|| name.to_owned())
     };
     // At the end the node notes what each side has sent. The record says the same, and is drawn below.
@@ -140,7 +141,7 @@ pub(super) fn ladder(record: &ShownCall, events: &[pb::TraceEvent]) -> Ladder {
     let acks =
         events.iter().filter(|own| own.at_ms >= answered_ms && own.summary.starts_with("ACK"));
     let at_ms = acks.take(2).last().map_or(answered_ms, |ack| ack.at_ms);
-    let callee = shown(record.place_of(Side::Callee).map(Place::address));
+    let callee = shown(record.endpoint_of(Side::Callee).map(CallEndpoint::address));
     for (index, stream) in record.media.iter().enumerate() {
         let codec = record.codec(index).unwrap_or("media");
         let unheard = story::unheard_sides(record, stream);
@@ -237,12 +238,12 @@ pub(super) fn recordings(record: &ShownCall) -> Table {
             (None, gaps) => badge(Tone::Warn, words::several(gaps as u64, "gap")),
             (Some(failure), _) => state("failed").detail(words::sentence(failure)),
         };
-        let place = match &part.recorder {
+        let endpoint = match &part.recorder {
             None => code(shown(part.file.as_ref())).detail(code(shown(part.digest.as_ref()))),
             Some(recorder) => text(recorder).detail(code(shown(part.call_id.as_ref()))),
         };
         let node = text(shown(part.node.as_ref()));
-        table.row([time(part.from), time(part.to), node, place, outcome]);
+        table.row([time(part.from), time(part.to), node, endpoint, outcome]);
     }
     table
 }

@@ -1,4 +1,4 @@
-//! A node's refusal of a question, as the note and the status of a page.
+//! A node's refusal of a query, as the note and the status of a page.
 
 use axum::http::StatusCode;
 use tonic::{Code, Status};

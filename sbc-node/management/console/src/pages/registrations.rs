@@ -15,12 +15,12 @@ use serde::Deserialize;
 
 use super::search;
 use crate::ask::rpc;
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::show::inline::{badge, code, join, state, text};
 use crate::show::table::Table;
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 const USERS_MAX: u32 = 200;
 const CHANGES_SHOWN: u32 = 50;
@@ -45,8 +45,8 @@ pub(crate) struct Filter {
 /// Phones by address of record and URI, each with the node that has its connection, if any.
 type Phones<'a> = BTreeMap<(String, String), (Option<&'a str>, pb::RegisteredContact)>;
 
-pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Query(query): Query<Filter>) -> Response {
+    let ask = &context.ask;
     let filter = query.filter.trim();
     let list = pb::ListRegistrationsRequest { limit: USERS_MAX, filter: filter.to_owned() };
     let past = pb::PastEventsRequest {
@@ -69,10 +69,10 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Respons
     let page = Page {
         filter,
         summary,
-        phones: phones_table(&visit, merge(replies)),
+        phones: phones_table(&context, merge(replies)),
         refusals: search::refusals_table(refusals),
         changes: past.map_or(changes(&[]).unknown(), |past| changes(&past.changes)),
-        frame: visit.frame("/registrations", "Registrations"),
+        frame: context.frame("/registrations", "Registrations"),
     };
     respond(StatusCode::OK, &page)
 }
@@ -92,7 +92,7 @@ fn merge(replies: Vec<(&str, pb::ListRegistrationsReply)>) -> Phones<'_> {
     phones
 }
 
-fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
+fn phones_table(context: &RequestContext, phones: Phones<'_>) -> Table {
     let titles = ["User", "State", "Source address", "Contact", "Last seen", "Expires in", ""];
     let mut table = Table::new(&titles, "No such user is registered.")
         .wide(3)
@@ -116,7 +116,7 @@ fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
             code(&uri).detail(code(&contact.path)),
             text(format!("{} ago", words::span(u64::from(contact.age_s) * 1_000))),
             text(words::span(u64::from(contact.expires_s) * 1_000)),
-            visit.button("/change/registration", "Remove", &fields, &question),
+            context.button("/change/registration", "Remove", &fields, &question),
         ];
         table.linked_row(address::search(&[("user", aor.trim_start_matches("sip:"))]), cells);
     }
@@ -148,10 +148,11 @@ pub(crate) struct Removal {
     contact: String,
 }
 
-pub(crate) async fn remove(visit: Visitor, Form(removal): Form<Removal>) -> Response {
+pub(crate) async fn remove(context: SharedContext, Form(removal): Form<Removal>) -> Response {
     let Removal { back, aor, contact } = removal;
     let request = pb::RemoveRegistrationRequest { aor: aor.clone(), contact };
-    let reply = visit.ask.change(visit.ask.here(), rpc!(RegistrationsClient.remove(request))).await;
+    let reply =
+        context.ask.change(context.ask.here(), rpc!(RegistrationsClient.remove(request))).await;
     let result = reply.and_then(|reply| match reply.removed {
         0 => Err(format!("This phone of {aor} is no longer registered.")),
         _ => Ok(format!("The phone of {aor} is removed.")),

@@ -15,12 +15,12 @@ use super::edit::route::{Barring, Route};
 use super::listing::Listing;
 use super::{calls, trunks, versions};
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext};
 use crate::show::inline::{Inline, badge, code, join, link, text};
 use crate::show::pager::{PAGE_ROWS, Pager};
 use crate::show::table::{Choices, Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor};
 
 pub(super) const PATH: &str = "/routes";
 /// There is a step for each route that does not fit. The decision is in the last ones.
@@ -64,11 +64,11 @@ struct TrialResult {
 }
 
 pub(crate) async fn show(
-    visit: Visitor,
+    context: SharedContext,
     Query(listing): Query<Listing>,
     Query(trial): Query<Trial>,
 ) -> Response {
-    let ask = &visit.ask;
+    let ask = &context.ask;
     let node = listing.node(ask);
     let request = pb::ListRoutesRequest {
         limit: PAGE_ROWS,
@@ -80,12 +80,12 @@ pub(crate) async fn show(
         trunks::names(ask, &trial.source),
         trial.run(ask, node)
     );
-    let may_edit = versions::may_edit(&visit).await;
+    let may_edit = versions::may_edit(&context).await;
     let names = if may_edit { entry::names(ask, "route").await } else { Vec::new() };
-    let groups = groups(&visit, &listing).await;
+    let groups = groups(&context, &listing).await;
     let total = reply.as_ref().map(|reply| reply.total);
     let page = Page {
-        frame: visit.frame(PATH, "Routes").still(),
+        frame: context.frame(PATH, "Routes").still(),
         nodes: listing.nodes(ask, PATH),
         trunks,
         trial: &trial,
@@ -94,11 +94,11 @@ pub(crate) async fn show(
         label: "Route, trunk, group or prefix",
         summary: listing.summary(ask, total, "route"),
         rows: match reply {
-            Some(reply) => table(&visit, &reply.routes, &names),
-            None => table(&visit, &[], &[]).unknown(),
+            Some(reply) => table(&context, &reply.routes, &names),
+            None => table(&context, &[], &[]).unknown(),
         },
-        add_route: visit.link_to_add::<Route>() + visit.link_to_add::<Barring>(),
-        add_group: visit.link_to_add::<Group>(),
+        add_route: context.link_to_add::<Route>() + context.link_to_add::<Barring>(),
+        add_group: context.link_to_add::<Group>(),
         groups: (may_edit || !groups.is_empty()).then_some(groups),
         pager: listing.pager(PATH, total.unwrap_or(0)),
     };
@@ -175,7 +175,7 @@ fn targets(targets: &[pb::RouteTarget]) -> Table {
 }
 
 /// `names` has the routes of the operator's document, if the person may change them.
-fn table(visit: &Visit, routes: &[pb::RouteInfo], names: &[String]) -> Table {
+fn table(context: &RequestContext, routes: &[pb::RouteInfo], names: &[String]) -> Table {
     let titles = ["Order", "Route", "Conditions", "Target", "Number", ""];
     let table = Table::new(&titles, "There is no such route.").wide(2);
     let mut table = table.narrow(&[0, 1, 3], &[2, 4, 5]);
@@ -185,33 +185,33 @@ fn table(visit: &Visit, routes: &[pb::RouteInfo], names: &[String]) -> Table {
             conditions => join(conditions.iter().map(condition), "; "),
         };
         let place = text(format!("{}.", route.place));
-        let change = link_to_form(visit, route, names);
+        let change = link_to_form(context, route, names);
         table.row([place, text(&route.name), conditions, target(route), number(route), change]);
     }
     table
 }
 
-fn link_to_form(visit: &Visit, route: &pb::RouteInfo, names: &[String]) -> Inline {
+fn link_to_form(context: &RequestContext, route: &pb::RouteInfo, names: &[String]) -> Inline {
     // Names need not be unique, so the position finds the entry. The node may run another version.
     let name = names.get((route.place as usize).saturating_sub(1));
     match name.filter(|name| name.split('#').next() == Some(route.name.as_str())) {
-        Some(name) if route.reject != 0 => visit.link_to_change::<Barring>(name),
-        Some(name) => visit.link_to_change::<Route>(name),
+        Some(name) if route.reject != 0 => context.link_to_change::<Barring>(name),
+        Some(name) => context.link_to_change::<Route>(name),
         None => Inline::default(),
     }
 }
 
 /// The first groups that fit the filter.
-async fn groups(visit: &Visit, listing: &Listing) -> Table {
+async fn groups(context: &RequestContext, listing: &Listing) -> Table {
     let mut table =
         Table::new(&["Group", "Trunks", "Order", ""], "There is no such group.").wide(1);
     let filter = Filter::new(&listing.filter());
-    let all = group::all(&visit.ask).await;
+    let all = group::all(&context.ask).await;
     let rows = all.iter().map(|(name, keys)| (name, entry::summary(keys, "trunks"), keys));
     let fitting = rows.filter(|(name, trunks, _)| filter.fits(name) || filter.fits(trunks));
     for (name, trunks, keys) in fitting.take(PAGE_ROWS as usize) {
         let order = text(entry::summary(keys, "order"));
-        table.row([text(name), text(trunks), order, visit.link_to_change::<Group>(name)]);
+        table.row([text(name), text(trunks), order, context.link_to_change::<Group>(name)]);
     }
     table
 }

@@ -21,13 +21,13 @@ use super::bans::lift_button;
 use super::calls::LiveCall;
 use super::{calls, trunks};
 use crate::ask::{Ask, rpc};
+use crate::context::{Audience, Frame, RequestContext, SharedContext};
 use crate::role::Role;
 use crate::show::inline::{Inline, code, prose, text};
 use crate::show::table::{Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Audience, Frame, Visit, Visitor};
 
 const PAGE_CALLS: u32 = 50;
 const LIVE_SHOWN: usize = 5;
@@ -175,24 +175,24 @@ fn read<T: Default>(
     }
 }
 
-pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Query(filters): Query<Filters>) -> Response {
+    let ask = &context.ask;
     let query = filters.q.trim();
     let trunks = trunks::names(ask, &filters.trunk).await;
     let subject = Subject::of(query, &trunks);
     let request = filters.request(&subject);
-    let past = async { calls::past(&visit, request.clone().ok()?).await };
+    let past = async { calls::past(&context, request.clone().ok()?).await };
     let (past, mut live, mut notes, refusals) = tokio::join!(
         past,
-        live(&visit, &filters, &subject),
-        bans(&visit, &subject),
-        refusals(&visit, &subject)
+        live(&context, &filters, &subject),
+        bans(&context, &subject),
+        refusals(&context, &subject)
     );
     // Try the query as an id last: callers choose their Call-IDs, and could hide the calls of a
     // number or user.
     let fits_nothing =
         live.is_empty() && past.as_ref().is_some_and(|past| past.page.calls.is_empty());
-    if fits_nothing && let Some(page) = call_by_id(&visit, query).await {
+    if fits_nothing && let Some(page) = call_by_id(&context, query).await {
         return Redirect::to(&page).into_response();
     }
     let mut status = StatusCode::OK;
@@ -221,9 +221,9 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
         let filter = if query.is_empty() { &filters.trunk } else { query };
         more_live = address::with_query("/calls", &[("filter", filter)]);
     }
-    let live = calls::live_table(&visit, &live);
+    let live = calls::live_table(&context, &live);
     // A search may be expensive, and its rows should not move while somebody reads them.
-    let frame = visit.frame("/search", "Search").still();
+    let frame = context.frame("/search", "Search").still();
     let filters = &filters;
     let page = Page {
         frame,
@@ -235,16 +235,16 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
         past: table,
         older,
         refusals,
-        sheets: sheets(&visit, &filters.address("/export/search", "")),
+        sheets: sheets(&context, &filters.address("/export/search", "")),
         // An erasure reaches one cell, and must not seem to reach all.
-        may_erase: visit.is_in(Audience::Operators(Role::Administer))
-            && visit.fleet.merged.is_none(),
+        may_erase: context.is_in(Audience::Operators(Role::Administer))
+            && context.fleet.merged.is_none(),
     };
     respond(status, &page)
 }
 
-fn sheets(visit: &Visit, export: &str) -> Vec<(String, String)> {
-    let asks = visit.asks().iter().filter(|ask| ask.has_calls());
+fn sheets(context: &RequestContext, export: &str) -> Vec<(String, String)> {
+    let asks = context.asks().iter().filter(|ask| ask.has_calls());
     let sheet = |ask: &Ask| match ask.cell() {
         Some(cell) => (format!("{cell} as CSV"), address::in_cell(cell, export)),
         None => ("All as CSV".to_owned(), export.to_owned()),
@@ -253,14 +253,14 @@ fn sheets(visit: &Visit, export: &str) -> Vec<(String, String)> {
 }
 
 /// The page of the latest ended call that has `query` as its id, or as the Call-ID of a leg.
-async fn call_by_id(visit: &Visit, query: &str) -> Option<String> {
+async fn call_by_id(context: &RequestContext, query: &str) -> Option<String> {
     let is_number =
         query.len() <= NUMBER_BYTES_MAX && query.bytes().all(|byte| byte.is_ascii_digit());
     if is_number || query.parse::<IpAddr>().is_ok() {
         return None;
     }
     let request = pb::PastCallRequest { id: query.to_owned(), ..Default::default() };
-    let asks: Vec<_> = visit.asks().iter().filter(|ask| ask.has_calls()).collect();
+    let asks: Vec<_> = context.asks().iter().filter(|ask| ask.has_calls()).collect();
     let mut asked = Vec::new();
     for ask in &asks {
         asked.push(ask.history(rpc!(HistoryClient.call(request.clone()))));
@@ -273,7 +273,11 @@ async fn call_by_id(visit: &Visit, query: &str) -> Option<String> {
     Some(cell.map(|cell| address::in_cell(cell, &page)).unwrap_or(page))
 }
 
-async fn live<'a>(visit: &'a Visit, filters: &Filters, subject: &Subject<'_>) -> Vec<LiveCall<'a>> {
+async fn live<'a>(
+    context: &'a RequestContext,
+    filters: &Filters,
+    subject: &Subject<'_>,
+) -> Vec<LiveCall<'a>> {
     if filters.is_about_the_past() {
         return Vec::new();
     }
@@ -285,7 +289,7 @@ async fn live<'a>(visit: &'a Visit, filters: &Filters, subject: &Subject<'_>) ->
     };
     let trunk = &filters.trunk;
     let from_ms = address::parse_minute(&filters.from).unwrap_or(0);
-    let mut calls = calls::live(visit, &filter).await.calls;
+    let mut calls = calls::live(context, &filter).await.calls;
     calls.retain(|LiveCall { call, .. }| {
         trunk.is_empty() || [&call.trunk_a, &call.trunk_b].contains(&trunk)
     });
@@ -295,15 +299,15 @@ async fn live<'a>(visit: &'a Visit, filters: &Filters, subject: &Subject<'_>) ->
 
 /// A banned source leaves no calls, so the ban is the answer to the search. Some bans are known to one
 /// node only.
-async fn bans(visit: &Visit, subject: &Subject<'_>) -> Vec<Note> {
-    let (Subject::Address(address), None) = (subject, visit.ask.tenant()) else {
+async fn bans(context: &RequestContext, subject: &Subject<'_>) -> Vec<Note> {
+    let (Subject::Address(address), None) = (subject, context.ask.tenant()) else {
         return Vec::new();
     };
-    let asked: Vec<_> = visit.asks().iter().map(|ask| bans_in(visit, ask, *address)).collect();
+    let asked: Vec<_> = context.asks().iter().map(|ask| bans_in(context, ask, *address)).collect();
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-async fn bans_in(visit: &Visit, ask: &Ask, address: IpAddr) -> Vec<Note> {
+async fn bans_in(context: &RequestContext, ask: &Ask, address: IpAddr) -> Vec<Note> {
     let request =
         pb::ListBansRequest { address: address.to_string(), limit: 1, ..Default::default() };
     let replies = ask.each(rpc!(BansClient.list(request))).await;
@@ -314,22 +318,22 @@ async fn bans_in(visit: &Visit, ask: &Ask, address: IpAddr) -> Vec<Note> {
         let pb::BanInfo { net, reason, by, left_ms, .. } = ban;
         let left = (left_ms > 0).then(|| Duration::from_millis(left_ms));
         let finding = story::banned(&address.to_string(), &net, &reason, &by, left);
-        let lift = lift_button(visit, &net);
+        let lift = lift_button(context, &net);
         Note::new(Tone::Bad, prose(&finding.what)).advice(prose(&finding.advice) + " " + lift)
     };
     bans.into_iter().map(|ban| note(ban).in_cell(ask.cell())).collect()
 }
 
 /// Requests that were refused lately, such as REGISTERs with a wrong password.
-async fn refusals(visit: &Visit, subject: &Subject<'_>) -> Table {
+async fn refusals(context: &RequestContext, subject: &Subject<'_>) -> Table {
     let filter = match *subject {
         Subject::Number("") | Subject::Trunk(_) => return refusals_table(Vec::new()),
         Subject::Address(address) => address.to_string(),
         Subject::User(text) | Subject::Number(text) => names::user_part(text).to_owned(),
     };
-    let asked: Vec<_> = visit.asks().iter().map(|ask| refused(ask, &filter)).collect();
+    let asked: Vec<_> = context.asks().iter().map(|ask| refused(ask, &filter)).collect();
     let mut refusals = Vec::new();
-    for (ask, own) in visit.asks().iter().zip(join_all(asked).await) {
+    for (ask, own) in context.asks().iter().zip(join_all(asked).await) {
         refusals.extend(own.into_iter().map(|refusal| (ask.cell(), refusal)));
     }
     // The nodes match by text: 192.0.2.1 also finds 192.0.2.10.

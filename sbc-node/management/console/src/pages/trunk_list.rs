@@ -14,6 +14,7 @@ use serde::Deserialize;
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::trunks::{self, Trunk};
 use super::{edit, totals};
+use crate::context::{Frame, SharedContext};
 use crate::show::chart::Strip;
 use crate::show::inline::{Inline, prose, text};
 use crate::show::pager::{PAGE_ROWS, Pager};
@@ -21,7 +22,6 @@ use crate::show::table::{Choices, Table};
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
 use crate::show::{address, respond};
-use crate::visit::{Frame, Visitor};
 
 const PATH: &str = "/trunks";
 /// Calls are red if this share of them went wrong, and yellow from the second share on.
@@ -111,11 +111,11 @@ impl Row<'_> {
 }
 
 pub(crate) async fn show(
-    visit: Visitor,
+    context: SharedContext,
     Query(query): Query<PeriodQuery>,
     Query(part): Query<Part>,
 ) -> Response {
-    let ask = &visit.ask;
+    let ask = &context.ask;
     let period = Period::of(&query, "1h");
     let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
     let (trunks, past, points) =
@@ -135,12 +135,12 @@ pub(crate) async fn show(
     let filters = [("filter", part.filter.as_str()), ("order", order.key())];
     let total = rows.len() as u64;
     let page = Page {
-        frame: visit.frame(PATH, "Trunks"),
+        frame: context.frame(PATH, "Trunks"),
         periods: period.choices(PATH, &filters),
         range: period.fields(),
         order,
         summary: words::several(total, "trunk"),
-        add: visit.link_to_add::<edit::trunk::Trunk>(),
+        add: context.link_to_add::<edit::trunk::Trunk>(),
         trunks: table(shown, &period, &points, past.is_some()),
         pager: Pager::new(&period.link(PATH, &filters), &[], offset, total),
         filter: part.filter,

@@ -21,6 +21,7 @@ use super::edit::{self, Subject as _, rows::Number};
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::{marks, totals, versions};
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::show::chart::Chart;
 use crate::show::inline::{Inline, badge, code, join, link, state, text};
 use crate::show::table::{Choices, Facts, Note, Table};
@@ -28,13 +29,12 @@ use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
 use crate::show::{address, respond};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 const NUMBERS_SHOWN: u32 = 8;
 /// With more trunks than this, a form has a field for the name instead of a list.
 pub(super) const LISTED_MAX: usize = 200;
 const NOT_PROBED: &str = "not probed";
-/// A bot or a centre has no probes, but an alarm if it cannot be reached.
+/// A bot or an SMSC has no probes, but an alarm if it cannot be reached.
 const NO_ALARM: &str = "no alarm";
 const CERTIFICATE_METRIC: &str = "sbc_trunk_certificate_expiry_seconds";
 const CERTIFICATE_WARN_DAYS: f64 = 30.0;
@@ -174,11 +174,11 @@ struct TrunkPage {
 }
 
 pub(crate) async fn show(
-    visit: Visitor,
+    context: SharedContext,
     Path(name): Path<String>,
     Query(query): Query<PeriodQuery>,
 ) -> Response {
-    let ask = &visit.ask;
+    let ask = &context.ask;
     let period = Period::of(&query, "1h");
     let own = pb::CurvesRequest { trunk: name.clone(), ..Default::default() };
     let expiries = pb::StatsRequest { filter: CERTIFICATE_METRIC.to_owned() };
@@ -193,7 +193,7 @@ pub(crate) async fn show(
     let expiries: Vec<_> = expiries.into_iter().flat_map(|(_, reply)| reply.stats).collect();
     let Some(trunk) = trunks.get(&name) else {
         let note = Note::new(Tone::Warn, format!("No node has a trunk {name}."));
-        return visit.problem(StatusCode::NOT_FOUND, "No such trunk", note);
+        return context.problem(StatusCode::NOT_FOUND, "No such trunk", note);
     };
     let is_known = past.is_some();
     let past = past.and_then(|past| past.trunks.into_iter().next()).unwrap_or_default();
@@ -205,7 +205,7 @@ pub(crate) async fn show(
     let page = TrunkPage {
         range: period.fields(),
         periods: period.choices(&address::trunk(&name), &[]),
-        buttons: buttons(&visit, &name, trunk) + link_to_form(&visit, &name).await,
+        buttons: buttons(&context, &name, trunk) + link_to_form(&context, &name).await,
         facts: facts(trunk, numbers),
         peers: peers(&name, trunk, &expiries),
         registrations: registrations(trunk),
@@ -220,14 +220,14 @@ pub(crate) async fn show(
         errors: if is_known { errors } else { errors.unknown() },
         failed_calls: period.search(&[("trunk", &name), ("outcome", "failed")]),
         curves: period.link("/curves", &by_trunk),
-        frame: visit.frame("/trunks", format!("Trunk {name}")),
+        frame: context.frame("/trunks", format!("Trunk {name}")),
     };
     respond(StatusCode::OK, &page)
 }
 
-fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
+fn buttons(context: &RequestContext, name: &str, trunk: &Trunk<'_>) -> Inline {
     let button = |label, action, question: &str| {
-        visit.button("/change/trunk", label, &[("name", name), ("action", action)], question)
+        context.button("/change/trunk", label, &[("name", name), ("action", action)], question)
     };
     let disabled = trunk.disabled_on().len();
     let mut buttons = Inline::default();
@@ -244,11 +244,11 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
     buttons
 }
 
-async fn link_to_form(visit: &Visit, name: &str) -> Inline {
-    if name == WAITING_ROOM_TRUNK || !versions::may_edit(visit).await {
+async fn link_to_form(context: &RequestContext, name: &str) -> Inline {
+    if name == WAITING_ROOM_TRUNK || !versions::may_edit(context).await {
         return Inline::default();
     }
-    visit.link_to_change::<edit::trunk::Trunk>(name)
+    context.link_to_change::<edit::trunk::Trunk>(name)
 }
 
 /// The first of the numbers that are provisioned for a trunk, and a link to all of them.
@@ -394,9 +394,9 @@ pub(crate) struct Change {
 
 /// All nodes get the change, so that it also reaches those without a majority, and those of an
 /// earlier release.
-pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
+pub(crate) async fn change(context: SharedContext, Form(change): Form<Change>) -> Response {
     let Change { back, name, action } = change;
-    let ask = &visit.ask;
+    let ask = &context.ask;
     let request = pb::TrunkRequest { name: name.clone() };
     let (done, (replies, failures)) = match action.as_str() {
         "enable" => ("enabled", ask.change_all(rpc!(TrunksClient.enable(request))).await),

@@ -10,17 +10,17 @@ use sbc_proto::admin::v1::users_client::UsersClient;
 use super::edit::user::User;
 use super::listing::{ListPage, Listing};
 use crate::ask::rpc;
+use crate::context::{RequestContext, SharedContext};
 use crate::show::inline::{Inline, badge, join, prose, text};
 use crate::show::pager::PAGE_ROWS;
 use crate::show::table::{Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Visit, Visitor};
 
 const PATH: &str = "/users";
 
-pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn show(context: SharedContext, Query(listing): Query<Listing>) -> Response {
+    let ask = &context.ask;
     let request = pb::ListUsersRequest {
         limit: PAGE_ROWS,
         filter: listing.filter(),
@@ -30,28 +30,28 @@ pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Resp
     let total = reply.as_ref().map(|reply| reply.total);
     let is_unpaged = reply.as_ref().is_some_and(|reply| reply.offset.is_none());
     let (rows, note) = match reply {
-        Some(reply) => (table(&visit, &reply.users), is_unpaged.then(|| listing.unpaged(ask))),
+        Some(reply) => (table(&context, &reply.users), is_unpaged.then(|| listing.unpaged(ask))),
         None if ask.gaps().is_empty() => {
             let what = prose("This node has no `[registrar]` with users of its own.");
-            (table(&visit, &[]), Some(Note::new(Tone::Info, what)))
+            (table(&context, &[]), Some(Note::new(Tone::Info, what)))
         }
-        None => (table(&visit, &[]).unknown(), None),
+        None => (table(&context, &[]).unknown(), None),
     };
     let page = ListPage {
-        frame: visit.frame(PATH, "Users").still(),
+        frame: context.frame(PATH, "Users").still(),
         nodes: listing.nodes(ask, PATH),
         listing: &listing,
         label: "Name, address or number",
         note,
         summary: listing.summary(ask, total, "user"),
-        add: visit.link_to_add::<User>(),
+        add: context.link_to_add::<User>(),
         rows,
         pager: listing.pager(PATH, total.filter(|_| !is_unpaged).unwrap_or(0)),
     };
     respond(StatusCode::OK, &page)
 }
 
-fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
+fn table(context: &RequestContext, users: &[pb::UserEntry]) -> Table {
     let titles =
         ["User", "Addresses", "Aliases", "Caller ID", "Call settings", "Digests", "Stored in", ""];
     let mut table =
@@ -68,7 +68,7 @@ fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
             user.settings.as_ref().map(settings).unwrap_or_default(),
             text(user.algorithms.join(", ")),
             text(if user.fixed { "configuration" } else { "user list" }),
-            if user.fixed { Inline::default() } else { visit.link_to_change::<User>(&user.name) },
+            if user.fixed { Inline::default() } else { context.link_to_change::<User>(&user.name) },
         ];
         let aor = user.addresses.first().unwrap_or(&user.name);
         let more = match user.kind.as_str() {

@@ -16,13 +16,13 @@ use tonic::{Code, Status};
 
 use super::refusal::{explanation, http_status};
 use crate::ask::{Ask, rpc};
+use crate::context::{Frame, RequestContext, SharedContext, back_to};
 use crate::role::Role;
 use crate::show::inline::{Inline, badge, link, prose, text};
 use crate::show::table::{Choice, Choices, Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
 
 pub(super) const PATH: &str = "/versions";
 const CHANGE: &str = "/change/version";
@@ -49,17 +49,17 @@ pub(super) async fn all(ask: &Ask) -> Result<pb::ListVersionsReply, Status> {
 }
 
 /// Whether the person may change the operator's document: a form for it needs the role, and versions.
-pub(super) async fn may_edit(visit: &Visit) -> bool {
-    visit.may(Role::Administer) && all(&visit.ask).await.is_ok()
+pub(super) async fn may_edit(context: &RequestContext) -> bool {
+    context.may(Role::Administer) && all(&context.ask).await.is_ok()
 }
 
 /// A note about the version that waits for its confirmation, for the overview and the alarms.
-pub(super) async fn unconfirmed(visit: &Visit, ask: &Ask) -> Option<Note> {
+pub(super) async fn unconfirmed(context: &RequestContext, ask: &Ask) -> Option<Note> {
     let reply = ask.one(ask.here(), rpc!(VersionsClient.list(pb::ListVersionsRequest {}))).await?;
-    Some(waiting(visit, &reply.versions)?.in_cell(ask.cell()))
+    Some(waiting(context, &reply.versions)?.in_cell(ask.cell()))
 }
 
-fn waiting(visit: &Visit, versions: &[pb::ConfigVersion]) -> Option<Note> {
+fn waiting(context: &RequestContext, versions: &[pb::ConfigVersion]) -> Option<Note> {
     let own = versions.iter().find(|version| version.confirm_by_ms > 0)?;
     let number = own.version.to_string();
     let left = words::span(own.confirm_by_ms.saturating_sub(unix_ms()));
@@ -68,9 +68,9 @@ fn waiting(visit: &Visit, versions: &[pb::ConfigVersion]) -> Option<Note> {
     let mut advice = text(format!("Made by {}; the deadline is ", own.author))
         + Time::short(own.confirm_by_ms)
         + ". ";
-    if visit.may(Role::Administer) {
+    if context.may(Role::Administer) {
         advice = advice
-            + visit.button(CHANGE, "Confirm", &[("action", "confirm"), ("version", &number)], "");
+            + context.button(CHANGE, "Confirm", &[("action", "confirm"), ("version", &number)], "");
     }
     Some(Note::new(Tone::Warn, what).advice(advice))
 }
@@ -89,26 +89,26 @@ struct ListPage {
     backup: Inline,
 }
 
-pub(crate) async fn list(visit: Visitor) -> Response {
-    let (notes, versions) = match all(&visit.ask).await {
-        Ok(reply) => (notes(&visit, &reply), Some(table(&visit, &reply.versions))),
+pub(crate) async fn list(context: SharedContext) -> Response {
+    let (notes, versions) = match all(&context.ask).await {
+        Ok(reply) => (notes(&context, &reply), Some(table(&context, &reply.versions))),
         Err(status) => (vec![explanation(&status)], None),
     };
     let question = "The backup has all passwords and private keys of the cluster. Download it?";
-    let backup = match visit.may(Role::Administer) {
-        true => visit.button("/export/backup", "Download a backup", &[], question),
+    let backup = match context.may(Role::Administer) {
+        true => context.button("/export/backup", "Download a backup", &[], question),
         false => Inline::default(),
     };
     respond(
         StatusCode::OK,
-        &ListPage { frame: visit.frame(PATH, "Versions"), notes, versions, backup },
+        &ListPage { frame: context.frame(PATH, "Versions"), notes, versions, backup },
     )
 }
 
-fn notes(visit: &Visit, reply: &pb::ListVersionsReply) -> Vec<Note> {
-    let mut notes: Vec<Note> = waiting(visit, &reply.versions).into_iter().collect();
+fn notes(context: &RequestContext, reply: &pb::ListVersionsReply) -> Vec<Note> {
+    let mut notes: Vec<Note> = waiting(context, &reply.versions).into_iter().collect();
     if reply.versions.first().is_some_and(|latest| latest.version != reply.running) {
-        let what = format!("Node {} does not run the active version.", visit.ask.here());
+        let what = format!("Node {} does not run the active version.", context.ask.here());
         let advice = match reply.running {
             0 => prose("It runs its own file, until `[node]` has `configuration = \"cluster\"`."),
             _ => text("If this lasts, its ") + link("/alarms", "alarm") + " has the reason.",
@@ -118,20 +118,20 @@ fn notes(visit: &Visit, reply: &pb::ListVersionsReply) -> Vec<Note> {
     notes
 }
 
-fn table(visit: &Visit, versions: &[pb::ConfigVersion]) -> Table {
+fn table(context: &RequestContext, versions: &[pb::ConfigVersion]) -> Table {
     let titles = ["Version", "State", "Time", "Author", "Message"];
     let mut table = Table::new(&titles, "").wide(4).narrow(&[0, 1, 2], &[3, 4]);
-    for (place, own) in versions.iter().enumerate() {
+    for (position, own) in versions.iter().enumerate() {
         let cells = [
             text(own.version.to_string()),
-            state(own, place == 0),
+            state(own, position == 0),
             Time::short(own.at_ms).into(),
             text(&own.author),
             text(&own.message),
         ];
         // Only this role may see differences, because they show the operator's files.
         let address =
-            if visit.may(Role::Administer) { address_of(own.version) } else { String::new() };
+            if context.may(Role::Administer) { address_of(own.version) } else { String::new() };
         table.linked_row(address, cells);
     }
     table
@@ -188,26 +188,32 @@ pub(crate) struct Comparison {
 }
 
 pub(crate) async fn show(
-    visit: Visitor,
+    context: SharedContext,
     Path(version): Path<String>,
     Query(comparison): Query<Comparison>,
 ) -> Response {
-    match version_page(&visit, &version, comparison.from.parse().unwrap_or(0)).await {
+    match version_page(&context, &version, comparison.from.parse().unwrap_or(0)).await {
         Ok(page) => respond(StatusCode::OK, &page),
-        Err(status) => visit.problem(http_status(&status), "No such version", explanation(&status)),
+        Err(status) => {
+            context.problem(http_status(&status), "No such version", explanation(&status))
+        }
     }
 }
 
-async fn version_page(visit: &Visit, version: &str, from: u64) -> Result<VersionPage, Status> {
-    let versions = all(&visit.ask).await?.versions;
+async fn version_page(
+    context: &RequestContext,
+    version: &str,
+    from: u64,
+) -> Result<VersionPage, Status> {
+    let versions = all(&context.ask).await?.versions;
     let own = versions.iter().find(|own| own.version.to_string() == version);
     let (Some(own), Some(latest)) = (own, versions.first()) else {
         return Err(Status::not_found(format!("version {version} is not kept")));
     };
     let (to, in_force) = (own.version, latest.version);
     let reply =
-        visit.ask.read(rpc!(VersionsClient.diff(pb::DiffVersionsRequest { from, to }))).await;
-    let mut notes: Vec<Note> = waiting(visit, &versions).into_iter().collect();
+        context.ask.read(rpc!(VersionsClient.diff(pb::DiffVersionsRequest { from, to }))).await;
+    let mut notes: Vec<Note> = waiting(context, &versions).into_iter().collect();
     // The version before the oldest one is not kept any more.
     notes.extend(reply.as_ref().err().map(explanation));
     let reply = reply.unwrap_or_default();
@@ -221,7 +227,7 @@ async fn version_page(visit: &Visit, version: &str, from: u64) -> Result<Version
         rollback: if to == in_force {
             Inline::default()
         } else {
-            rollback_button(visit, to, in_force)
+            rollback_button(context, to, in_force)
         },
         range: match (reply.from, reply.to) {
             (_, 0) => "are not known".to_owned(),
@@ -229,7 +235,7 @@ async fn version_page(visit: &Visit, version: &str, from: u64) -> Result<Version
             (from, to) => format!("from version {from} to {to}"),
         },
         files: reply.files.into_iter().map(Difference::new).collect(),
-        frame: visit.frame(PATH, format!("Version {to}")).still(),
+        frame: context.frame(PATH, format!("Version {to}")).still(),
         notes,
         facts,
     })
@@ -251,14 +257,14 @@ fn comparisons(version: u64, from: u64, in_force: u64) -> Choices {
     Choices { name: "Differences", choices }
 }
 
-fn rollback_button(visit: &Visit, version: u64, in_force: u64) -> Inline {
+fn rollback_button(context: &RequestContext, version: u64, in_force: u64) -> Inline {
     let question = format!(
         "Return all nodes to the shared configuration and files of version {version}? Provisioned \
          trunks, numbers and users stay as they are."
     );
     let (version, parent) = (version.to_string(), in_force.to_string());
     let fields = [("action", "rollback"), ("version", &version), ("parent", &parent)];
-    visit.button(CHANGE, "Roll back to this version", &fields, &question)
+    context.button(CHANGE, "Roll back to this version", &fields, &question)
 }
 
 #[derive(Default, Deserialize)]
@@ -273,8 +279,8 @@ pub(crate) struct Change {
     losses: String,
 }
 
-pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
-    let ask = &visit.ask;
+pub(crate) async fn change(context: SharedContext, Form(change): Form<Change>) -> Response {
+    let ask = &context.ask;
     let (page, result) =
         match (change.action.as_str(), change.version.parse(), change.parent.parse()) {
             ("confirm", Ok(version @ 1..), _) => {
@@ -283,7 +289,7 @@ pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Respon
             ("rollback", Ok(version), Ok(parent)) => {
                 match roll_back(ask, version, parent, !change.losses.is_empty()).await {
                     Ok(reply) if reply.refusal.starts_with(LOSSES_REFUSAL) => {
-                        return losses_page(&visit, &change, &reply.refusal);
+                        return losses_page(&context, &change, &reply.refusal);
                     }
                     reply => (PATH, reply.and_then(|reply| rolled_back(version, &reply))),
                 }
@@ -300,7 +306,7 @@ async fn confirm(ask: &Ask, version: u64) -> Result<String, String> {
 }
 
 /// Asks whether to roll back although calls would be lost.
-fn losses_page(visit: &Visit, change: &Change, refusal: &str) -> Response {
+fn losses_page(context: &RequestContext, change: &Change, refusal: &str) -> Response {
     let losses = words::sentence(refusal.trim_start_matches(LOSSES_REFUSAL));
     let fields = [
         ("action", "rollback"),
@@ -308,9 +314,13 @@ fn losses_page(visit: &Visit, change: &Change, refusal: &str) -> Response {
         ("parent", &change.parent),
         ("losses", "accepted"),
     ];
-    let button = visit.button(CHANGE, "Roll back despite the effect on calls", &fields, "");
+    let button = context.button(CHANGE, "Roll back despite the effect on calls", &fields, "");
     let note = Note::new(Tone::Bad, format!("Nothing has been changed yet. {losses}"));
-    visit.problem(StatusCode::OK, "The rollback would reject or reroute calls", note.advice(button))
+    context.problem(
+        StatusCode::OK,
+        "The rollback would reject or reroute calls",
+        note.advice(button),
+    )
 }
 
 async fn roll_back(

@@ -1,4 +1,4 @@
-//! Charts as SVG. Horizontal places are percentages, so a chart fits any width while its text keeps
+//! Charts as SVG. Horizontal positions are percentages, so a chart fits any width while its text keeps
 //! its size.
 
 use askama::Template;
@@ -60,7 +60,7 @@ pub(crate) struct Chart {
     top: f64,
     bars: Vec<Bar>,
     points: Vec<Point>,
-    /// Each with its horizontal place.
+    /// Each with its horizontal position.
     marks: Vec<(f64, Mark)>,
 }
 
@@ -122,11 +122,12 @@ impl Chart {
         for series in &chart.series {
             let mut previous = None;
             for (index, column) in chart.columns.iter().enumerate() {
-                let place = series.at(index).map(|v| (column.middle(), HEIGHT * (1.0 - v / top)));
-                if let Some((x, y)) = place {
+                let position =
+                    series.at(index).map(|v| (column.middle(), HEIGHT * (1.0 - v / top)));
+                if let Some((x, y)) = position {
                     chart.points.push(Point { x, y, previous, tone: series.tone });
                 }
-                previous = place;
+                previous = position;
             }
         }
         chart
@@ -165,8 +166,8 @@ impl Chart {
     }
 
     pub(crate) fn marked(mut self, marks: &[Mark]) -> Chart {
-        let place = |mark: &Mark| Some((self.columns.get(mark.step)?.middle(), mark.clone()));
-        self.marks = marks.iter().filter_map(place).collect();
+        let position = |mark: &Mark| Some((self.columns.get(mark.step)?.middle(), mark.clone()));
+        self.marks = marks.iter().filter_map(position).collect();
         self
     }
 

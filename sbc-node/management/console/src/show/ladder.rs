@@ -38,7 +38,7 @@ enum Content {
     Message {
         from: usize,
         to: usize,
-        way: String,
+        direction: String,
         text: String,
     },
     Media {
@@ -138,7 +138,7 @@ impl Ladder {
         self.lanes.len() - 1
     }
 
-    /// The place of a lane in percent of the width.
+    /// The position of a lane in percent of the width.
     fn x(&self, lane: &usize) -> f64 {
         (*lane as f64 + 0.5) * 100.0 / self.lanes.len() as f64
     }
@@ -187,19 +187,19 @@ fn message(rung: &Rung<'_>, peer: usize) -> Row {
         Some(_) => Tone::Bad,
     };
     let (from, to) = if event.inbound { (peer, SBC) } else { (SBC, peer) };
-    let mut way = match event.inbound {
+    let mut direction = match event.inbound {
         true => format!("{} from {} to {}", event.transport, event.remote, event.local),
         false => format!("{} from {} to {}", event.transport, event.local, event.remote),
     };
     if !event.rules.is_empty() {
-        way.push_str(&format!(", changed by {}", event.rules.join(", ")));
+        direction.push_str(&format!(", changed by {}", event.rules.join(", ")));
     }
     if let Some(retransmissions) = rung.retransmissions() {
-        way.push_str(&format!(", {retransmissions}"));
+        direction.push_str(&format!(", {retransmissions}"));
     }
     let text = String::from_utf8_lossy(&event.message).replace("\r\n", "\n");
     let label = rung.label();
-    Row { at_ms: event.at_ms, label, tone, content: Content::Message { from, to, way, text } }
+    Row { at_ms: event.at_ms, label, tone, content: Content::Message { from, to, direction, text } }
 }
 
 #[cfg(test)]

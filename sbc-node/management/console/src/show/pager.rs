@@ -7,12 +7,12 @@ use super::{address, words};
 
 pub(crate) const PAGE_ROWS: u32 = 100;
 
-/// The place of a page in its list, with links to its neighbours.
+/// The position of a page in its list, with links to its neighbours.
 #[derive(Template)]
 #[template(path = "parts/pager.html")]
 pub(crate) struct Pager {
     /// Like `101 to 200 of 12,345`; empty if the list has only one page.
-    place: String,
+    position: String,
     previous: String,
     /// The label of `previous`.
     back: &'static str,
@@ -36,7 +36,7 @@ impl Pager {
         let (page, last) = (offset / rows + 1, total.div_ceil(rows).max(1));
         let [from, to, all] = [offset + 1, total.min(offset + rows), total].map(words::count);
         Pager {
-            place: match page {
+            position: match page {
                 1 if last == 1 => String::new(),
                 _ if page > last => format!("The list ends at {all}"),
                 _ => format!("{from} to {to} of {all}"),
@@ -57,7 +57,7 @@ impl Pager {
     ) -> Pager {
         let address = |after| address::with_query(path, &[filters, &[("after", after)]].concat());
         Pager {
-            place: match (after, next) {
+            position: match (after, next) {
                 ("", "") => String::new(),
                 ("", _) => format!("The first {PAGE_ROWS} of {}", words::count(total)),
                 (after, _) => format!("After {after}"),
@@ -82,7 +82,7 @@ mod tests {
             ("4294967295", 150, ["The list ends at 150", "/x?q=a&page=2", ""]),
         ] {
             let pager = Pager::new("/x", &[("q", "a")], Pager::offset(page), total);
-            assert_eq!([pager.place, pager.previous, pager.next], expected);
+            assert_eq!([pager.position, pager.previous, pager.next], expected);
         }
     }
 }

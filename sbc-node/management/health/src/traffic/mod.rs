@@ -19,7 +19,7 @@ use sbc_contract::LegAudio;
 use sbc_contract::media::Mos;
 use serde::{Deserialize, Serialize};
 
-use crate::observation::{Fate, Observation};
+use crate::observation::{Observation, TrunkOutcome};
 use crate::thresholds::{AlarmThresholds, CallCheck};
 
 /// A check without a call for this long is idle: the calls may have moved to another node.
@@ -186,20 +186,21 @@ impl TrunkTraffic {
 
     fn observe(&mut self, now_ms: u64, rules: TrunkRules, seen: Observation) {
         let check = match seen {
-            Observation::CallTo(Fate::Irrelevant) | Observation::CallFrom(Fate::Irrelevant) => {
+            Observation::CallTo(TrunkOutcome::Irrelevant)
+            | Observation::CallFrom(TrunkOutcome::Irrelevant) => {
                 return;
             }
-            Observation::CallFrom(Fate::Doubtful(_)) if rules.is_public => return,
-            Observation::CallFrom(fate) => {
-                mark(&mut self.calls_from, fate);
+            Observation::CallFrom(TrunkOutcome::Doubtful(_)) if rules.is_public => return,
+            Observation::CallFrom(trunk_outcome) => {
+                mark(&mut self.calls_from, trunk_outcome);
                 CallCheck::CallsFrom
             }
-            Observation::CallTo(fate) => {
-                if fate != Fate::Passed {
-                    self.asr.add(now_ms, fate == Fate::Answered);
+            Observation::CallTo(trunk_outcome) => {
+                if trunk_outcome != TrunkOutcome::Passed {
+                    self.asr.add(now_ms, trunk_outcome == TrunkOutcome::Answered);
                     self.check_mut(CallCheck::Asr).last_call_ms = now_ms;
                 }
-                mark(&mut self.calls_to, fate);
+                mark(&mut self.calls_to, trunk_outcome);
                 CallCheck::CallsTo
             }
             Observation::Audio(LegAudio::Missing) => {
@@ -276,11 +277,11 @@ impl TrunkTraffic {
     }
 }
 
-fn mark(calls: &mut RecentCalls, fate: Fate) {
-    match fate {
-        Fate::Answered | Fate::Missed | Fate::Passed => calls.good(),
-        Fate::Doubtful(reason) => calls.doubtful(reason),
-        Fate::Failed(reason) => calls.bad(reason),
-        Fate::Irrelevant => {}
+fn mark(calls: &mut RecentCalls, trunk_outcome: TrunkOutcome) {
+    match trunk_outcome {
+        TrunkOutcome::Answered | TrunkOutcome::Missed | TrunkOutcome::Passed => calls.good(),
+        TrunkOutcome::Doubtful(reason) => calls.doubtful(reason),
+        TrunkOutcome::Failed(reason) => calls.bad(reason),
+        TrunkOutcome::Irrelevant => {}
     }
 }

@@ -59,13 +59,15 @@ impl Bench {
             let mut due = rate;
             while self.random.random::<f64>() < due {
                 due -= 1.0;
-                let fate = match self.random.random_range(0..100) {
-                    draw if draw < answered => Fate::Answered,
-                    draw if draw < answered + failed => Fate::Failed("503".into()),
-                    draw if draw < answered + failed + doubtful => Fate::Doubtful("404".into()),
-                    _ => Fate::Missed,
+                let trunk_outcome = match self.random.random_range(0..100) {
+                    draw if draw < answered => TrunkOutcome::Answered,
+                    draw if draw < answered + failed => TrunkOutcome::Failed("503".into()),
+                    draw if draw < answered + failed + doubtful => {
+                        TrunkOutcome::Doubtful("404".into())
+                    }
+                    _ => TrunkOutcome::Missed,
                 };
-                self.see(1, &Observation::CallTo(fate));
+                self.see(1, &Observation::CallTo(trunk_outcome));
             }
             self.now_ms += 1_000;
             self.traffic.judge(
@@ -98,8 +100,8 @@ fn benches() -> impl Iterator<Item = (Bench, f64)> {
     (0..2).flat_map(|seed| RATES.map(|rate| (Bench::new(seed), rate)))
 }
 
-fn failed() -> Fate {
-    Fate::Failed("answered 403".into())
+fn failed() -> TrunkOutcome {
+    TrunkOutcome::Failed("answered 403".into())
 }
 
 #[test]
@@ -192,7 +194,7 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
             "calls to it fail: 30 of the last 30, the latest: answered 403",
         ),
         (
-            Observation::CallFrom(Fate::Doubtful("no route".into())),
+            Observation::CallFrom(TrunkOutcome::Doubtful("no route".into())),
             "calls from it fail: the last 30, the latest: no route",
         ),
         (
@@ -226,8 +228,8 @@ fn the_alarm_about_missing_audio_ends_when_audio_returns() {
 #[test]
 fn each_threshold_of_the_latest_calls_can_be_set() {
     let default = AlarmThresholds::default();
-    let doubtful = Fate::Doubtful("404".into());
-    for (thresholds, good, bad, fate, wait_s) in [
+    let doubtful = TrunkOutcome::Doubtful("404".into());
+    for (thresholds, good, bad, trunk_outcome, wait_s) in [
         (AlarmThresholds { bad_calls: 3, ..default }, 0, 3, failed(), 11),
         (AlarmThresholds { bad_calls: 2, bad_percent: 20, ..default }, 8, 2, failed(), 11),
         (AlarmThresholds { bad_percent: 90, ..default }, 2, 18, failed(), 11),
@@ -235,10 +237,10 @@ fn each_threshold_of_the_latest_calls_can_be_set() {
         (AlarmThresholds { after: Duration::from_secs(300), ..default }, 0, 10, failed(), 301),
     ] {
         let mut bench = Bench { thresholds, ..Bench::new(1) };
-        bench.see(good, &Observation::CallTo(Fate::Answered));
-        bench.see(bad - 1, &Observation::CallTo(fate.clone()));
+        bench.see(good, &Observation::CallTo(TrunkOutcome::Answered));
+        bench.see(bad - 1, &Observation::CallTo(trunk_outcome.clone()));
         bench.idle(HOUR);
-        bench.see(1, &Observation::CallTo(fate));
+        bench.see(1, &Observation::CallTo(trunk_outcome));
         bench.idle(wait_s - 1);
         assert_eq!(bench.raised, [], "{thresholds:?}");
         bench.idle(1);
@@ -265,7 +267,7 @@ fn a_scanner_on_a_trunk_for_any_address_raises_no_alarm() {
     let mut bench = Bench::new(1);
     let rules = TrunkRules { is_public: true, ..RULES };
     for _ in 0..1_000 {
-        let unrouted = Observation::CallFrom(Fate::Doubtful("no route".into()));
+        let unrouted = Observation::CallFrom(TrunkOutcome::Doubtful("no route".into()));
         bench.traffic.observe(bench.now_ms, "t", rules, unrouted);
         bench.idle(1);
     }
@@ -275,7 +277,7 @@ fn a_scanner_on_a_trunk_for_any_address_raises_no_alarm() {
 #[test]
 fn one_call_from_a_trunk_shows_that_it_works_but_does_not_outweigh_calls_to_it() {
     let mut bench = Bench::new(1);
-    bench.see(1, &Observation::CallFrom(Fate::Passed));
+    bench.see(1, &Observation::CallFrom(TrunkOutcome::Passed));
     assert_eq!(bench.traffic.condition(bench.now_ms, "t"), Condition::Working);
     assert_eq!(bench.traffic.condition(bench.now_ms + UP_FOR_MS, "t"), Condition::Unknown);
     bench.see(1, &Observation::CallTo(failed()));
@@ -307,11 +309,16 @@ fn good_calls_on_another_node_end_an_alarm_only_when_this_node_has_none() {
 
 /// An observation that speaks against its trunk, or shows nothing.
 fn not_good() -> impl Strategy<Value = Observation> {
-    let fate =
-        || prop::sample::select(vec![failed(), Fate::Doubtful("404".into()), Fate::Irrelevant]);
+    let trunk_outcome = || {
+        prop::sample::select(vec![
+            failed(),
+            TrunkOutcome::Doubtful("404".into()),
+            TrunkOutcome::Irrelevant,
+        ])
+    };
     prop_oneof![
-        fate().prop_map(Observation::CallTo),
-        fate().prop_map(Observation::CallFrom),
+        trunk_outcome().prop_map(Observation::CallTo),
+        trunk_outcome().prop_map(Observation::CallFrom),
         (100..350_u16).prop_map(|mos| Observation::Audio(LegAudio::Heard(Mos(mos)))),
         Just(Observation::Audio(LegAudio::Missing)),
     ]

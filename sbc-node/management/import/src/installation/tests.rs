@@ -105,15 +105,15 @@ fn added_columns_count_in_every_kind_of_source_under_the_standard_name_of_their_
     );
     let text = "username(str) password(str) Plan(int,null)\nalice:pw:1\nbob:pw\n";
     fs::write(dir.path().join("own"), text).unwrap();
-    for place in ["@/k.db", "@"] {
+    for location in ["@/k.db", "@"] {
         let locked = |more: &[&str]| {
-            let tables = open(dir.path(), &format!("--database {place} --table subscriber=own"));
+            let tables = open(dir.path(), &format!("--database {location} --table subscriber=own"));
             let imported = run(tables.unwrap(), &[&["--inline-users"], more].concat());
             imported.toml.matches("locked = true").count()
         };
         let options =
             [&[][..], &["--require=subscriber.plan=1"], &["--ignore-column=Subscriber.Plan"]];
-        assert_eq!(options.map(locked), [2, 1, 0], "{place}");
+        assert_eq!(options.map(locked), [2, 1, 0], "{location}");
     }
     let error = "own.plan".parse::<crate::columns::Column>().unwrap_err();
     assert!(error.contains("standard name"), "{error}");

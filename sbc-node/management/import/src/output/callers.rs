@@ -17,8 +17,9 @@ pub(super) fn grant<'o>(options: &'o Options, roles: &Roles) -> Option<&'o Grant
 }
 
 pub(super) fn write(plan: &Plan, senders: &[Sender], options: &Options) -> io::Result<()> {
-    let lines = sheet::lines(senders.iter().map(|Sender { text, places, roles }| {
-        let rows: Vec<_> = places.iter().map(|row| format!("{} {}", row.table, row.id)).collect();
+    let lines = sheet::lines(senders.iter().map(|Sender { text, locations, roles }| {
+        let rows: Vec<_> =
+            locations.iter().map(|row| format!("{} {}", row.table, row.id)).collect();
         let lists: Vec<_> = roles.iter().map(String::as_str).collect();
         let set = grant(options, roles).map_or("", |grant| grant.set.as_str());
         [text.as_str(), &rows.join(", "), &lists.join(", "), set].map(Cell::text)

@@ -40,7 +40,7 @@ pub(crate) fn write(
     let mut settled = sources::settle(&mut plan, report, options.old_server);
     if plan.registrar.is_some() {
         let (text, roles) = ("phones that log in".to_owned(), Roles::from([USERS.to_owned()]));
-        settled.senders.push(Sender { text, places: Vec::new(), roles });
+        settled.senders.push(Sender { text, locations: Vec::new(), roles });
     }
     callers::write(&plan, &settled.senders, options)?;
     let has_class_without_set = !plan.class_without_set.is_empty();

@@ -13,7 +13,7 @@ use sbc_contract::routing::Source;
 
 use super::claims::{Claims, Roles, roles};
 use crate::plan::{Admission, Keys, Origin, Party, Plan, Trunk};
-use crate::report::{Place, Report};
+use crate::report::{Report, RowLocation};
 
 /// The requests that count as those of a trunk.
 #[derive(Clone, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Caller {
 /// A source, or the Contact of an account, with the rows that give it its roles.
 pub(super) struct Sender {
     pub(super) text: String,
-    pub(super) places: Vec<Place>,
+    pub(super) locations: Vec<RowLocation>,
     pub(super) roles: Roles,
 }
 
@@ -72,14 +72,14 @@ pub(super) fn settle(plan: &mut Plan, report: &mut Report, old: Option<SocketAdd
     }
     if let Some(old) = old {
         let text = format!("the old server {old}");
-        settling.senders.push(Sender { text, places: Vec::new(), roles: Roles::new() });
+        settling.senders.push(Sender { text, locations: Vec::new(), roles: Roles::new() });
     }
     for claim in &claims.all {
         // The bridge has this source. With a row's routes, the old server's calls could loop.
         let Source { net, port, .. } = claim.source;
         if old.is_some_and(|old| net == Cidr::host(old.ip()) && port == Some(old.port())) {
             let reason = "it is the old server, whose calls reach only the phones at the SBC";
-            claim.rows.iter().for_each(|row| report.note(&row.place, "", "", reason));
+            claim.rows.iter().for_each(|row| report.note(&row.location, "", "", reason));
             continue;
         }
         let covering: Vec<_> = claims.rows(claim.source).collect();
@@ -90,8 +90,8 @@ pub(super) fn settle(plan: &mut Plan, report: &mut Report, old: Option<SocketAdd
         settling.add(Origin::Name { host: host.to_owned(), port: None }, &rows, &rows, roles);
     }
     let (inbound, others, senders) = settling.finish();
-    let callers = others.into_iter().map(|((wish, key, roles), values)| Caller {
-        name: plan.trunk_name(&wish),
+    let callers = others.into_iter().map(|((preferred_name, key, roles), values)| Caller {
+        name: plan.trunk_name(&preferred_name),
         keys: Keys::new().with_list(key, values),
         roles,
     });
@@ -121,10 +121,10 @@ fn names<'p>(admissions: &'p [Admission], report: &mut Report) -> Names<'p> {
             if !row.roles.iter().all(|role| shared.contains(role)) {
                 let reason = "the SBC cannot tell the ports of a name apart, so its calls do not \
                               get the routes of this row: add a trunk with its addresses as sources";
-                report.note(&row.place, "", host, reason);
+                report.note(&row.location, "", host, reason);
             } else if of_any.is_none() {
                 let reason = "calls from every port of the name's addresses count as its calls";
-                report.note(&row.place, "", host, reason);
+                report.note(&row.location, "", host, reason);
             }
         }
         names.entry(host).or_default().1 = shared;
@@ -132,7 +132,7 @@ fn names<'p>(admissions: &'p [Admission], report: &mut Report) -> Names<'p> {
     names
 }
 
-/// The trunks to add: by the wish for a name, a key and the roles, the values of that key.
+/// The trunks to add: by the preferred name, a key and the roles, the values of that key.
 type Others = BTreeMap<(String, &'static str, Roles), Vec<String>>;
 
 struct Settling<'p> {
@@ -166,14 +166,14 @@ impl Settling<'_> {
         all.extend(account.roles.iter().cloned());
         self.inbound[index].roles.clone_from(&all);
         let text = format!("the Contact of {trunk}");
-        self.senders.push(Sender { text, places: vec![account.place.clone()], roles: all });
+        self.senders.push(Sender { text, locations: vec![account.location.clone()], roles: all });
     }
 
     /// Finds the trunk for an origin that `rows` name and `covering` let in.
     fn add(&mut self, origin: Origin, rows: &[&Admission], covering: &[&Admission], roles: Roles) {
-        let mut places: Vec<_> = covering.iter().map(|row| row.place.clone()).collect();
-        places.dedup();
-        let mut sender = Sender { text: origin.to_string(), places, roles };
+        let mut locations: Vec<_> = covering.iter().map(|row| row.location.clone()).collect();
+        locations.dedup();
+        let mut sender = Sender { text: origin.to_string(), locations, roles };
         if let Some(index) = self.gateway(rows, &sender.roles) {
             self.inbound[index].roles.clone_from(&sender.roles);
             self.inbound[index].origins.push(origin);
@@ -183,7 +183,7 @@ impl Settling<'_> {
         } else {
             let listed = rows.iter().find(|row| matches!(row.party, Party::Listed { .. }));
             let Some(row) = listed.or(rows.first()).or(covering.last()) else { return };
-            let (wish, peer) = match &row.party {
+            let (preferred_name, peer) = match &row.party {
                 Party::Listed { tag } => (format!("{}-{tag}", row.roles.concat()), None),
                 Party::Gateway { trunk } | Party::Account { trunk } => {
                     (format!("{trunk}-in"), Some(&self.trunks[self.indexes[trunk.as_str()]].peer))
@@ -194,7 +194,7 @@ impl Settling<'_> {
                 (Origin::Name { .. }, Some(peer)) => ("peers", peer.to_string()),
                 (_, _) => ("sources", sender.text.clone()),
             };
-            self.others.entry((wish, key, sender.roles.clone())).or_default().push(value);
+            self.others.entry((preferred_name, key, sender.roles.clone())).or_default().push(value);
         }
         self.senders.push(sender);
     }

@@ -32,8 +32,8 @@ pub(super) fn share_with_gateways(import: &mut Import<'_>) {
         } else {
             "its server has several accounts, so the gateways there get no credentials: add them"
         };
-        for login in logins.iter().filter(|login| reported.insert(login.place.clone())) {
-            report.note(&login.place, "", "", reason);
+        for login in logins.iter().filter(|login| reported.insert(login.location.clone())) {
+            report.note(&login.location, "", "", reason);
         }
     }
     let unused = plan.logins.len() - reported.len();

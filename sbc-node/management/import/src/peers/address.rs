@@ -46,7 +46,7 @@ pub(super) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Res
             return Err(Skip::new(column, "an earlier row of its group is the same"));
         }
         if group == 0 {
-            of_group_0.push(row.place());
+            of_group_0.push(row.location());
         }
         let origin = Origin::Network(Source { net, transport, port });
         plan.admissions.push(Admission::new(row, Some(origin), role, Party::Listed { tag }));
@@ -54,10 +54,10 @@ pub(super) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Res
     })?;
     // The table has the same version before and after this change, so the narrower reading wins.
     if import.server == Server::OpenSips && seen.len() > of_group_0.len() {
-        for place in of_group_0 {
+        for location in of_group_0 {
             let reason = "OpenSIPS before 3.6 counts the row for every group, the SBC only as \
                           address-0: give that a --route";
-            import.report.note(&place, "grp", "0", reason);
+            import.report.note(&location, "grp", "0", reason);
         }
     }
     Ok(())

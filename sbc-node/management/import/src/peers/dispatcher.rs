@@ -11,7 +11,7 @@ use hashbrown::HashSet;
 use super::{note_socket, peer, trunk_name};
 use crate::import::{Import, Server};
 use crate::plan::{Admission, HashKey, Keys, Member, Order, Origin, Party};
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::row::{Row, Skip};
 
 /// The bits of Kamailio's `flags`.
@@ -35,7 +35,7 @@ struct Settings {
 }
 
 struct Destination {
-    place: Place,
+    location: RowLocation,
     trunk: String,
     priority: i64,
     settings: Settings,
@@ -68,7 +68,7 @@ pub(super) fn convert(import: &mut Import<'_>, hash: Option<HashKey>) -> anyhow:
         let party = Party::Gateway { trunk: trunk.clone() };
         plan.admissions.push(Admission::new(row, origin, format!("dispatcher-{set}"), party));
         sets.entry(set).or_default().push(Destination {
-            place: row.place(),
+            location: row.location(),
             trunk,
             priority,
             settings,
@@ -108,18 +108,18 @@ fn add_set(
     };
     let total: u32 = destinations.iter().filter_map(|own| own.settings.weight).sum();
     let mut members = Vec::new();
-    for Destination { place, trunk, priority, settings } in destinations {
+    for Destination { location, trunk, priority, settings } in destinations {
         if has_priorities && order != Order::Listed && priority != 0 {
             let reason = match hash {
                 Some(_) => "the set is ordered by a hash instead",
                 None => "the set is ordered by its weights or limits instead",
             };
-            import.report.note(&place, "priority", &priority.to_string(), reason);
+            import.report.note(&location, "priority", &priority.to_string(), reason);
         }
         if import.server == Server::Kamailio
             && let Some(reason) = other_share(&settings, order, total)
         {
-            import.report.note(&place, "attrs", "", reason);
+            import.report.note(&location, "attrs", "", reason);
         }
         // Kamailio's hashes ignore the weights, and those of OpenSIPS do not.
         let is_weighed = has_weights && (hash.is_none() || import.server == Server::OpenSips);

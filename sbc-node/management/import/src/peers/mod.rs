@@ -34,18 +34,18 @@ pub(crate) fn conclude(import: &mut Import<'_>, options: &Options) -> anyhow::Re
     let Import { plan, report, .. } = &mut *import;
     let mut with_port = 0;
     for admission in &mut plan.admissions {
-        let Admission { place, origin, roles, party, added, needs_any_port } = admission;
-        let refusal = options.switches.refusal(place.table, added, &mut plan.unknown_columns);
+        let Admission { location, origin, roles, party, added, needs_any_port } = admission;
+        let refusal = options.switches.refusal(location.table, added, &mut plan.unknown_columns);
         if let Some((column, reason)) = refusal {
             *origin = None;
             match party {
-                Party::Listed { .. } => report.skip(place, column, "", reason),
+                Party::Listed { .. } => report.skip(location, column, "", reason),
                 // The old server's module called it, whatever the column said.
-                Party::Gateway { .. } => report.note(place, column, "", reason),
+                Party::Gateway { .. } => report.note(location, column, "", reason),
                 // Calls to its Contact come from any source.
                 Party::Account { trunk } => {
-                    report.note(place, column, "", reason);
-                    plan.logins.retain(|login| login.place != *place);
+                    report.note(location, column, "", reason);
+                    plan.logins.retain(|login| login.location != *location);
                     if let Some(trunk) = plan.trunks.iter_mut().find(|own| own.name == *trunk) {
                         trunk.keys = trunk.keys.clone().with("enabled", false);
                         // A registration would take the account's calls from whoever has them.
@@ -59,7 +59,7 @@ pub(crate) fn conclude(import: &mut Import<'_>, options: &Options) -> anyhow::Re
             *port = None;
         } else if let Some((column, reason)) = *needs_any_port {
             *origin = None;
-            report.note(place, column, "", reason);
+            report.note(location, column, "", reason);
         } else if port.is_some() && matches!(party, Party::Gateway { .. }) {
             with_port += 1;
         }
@@ -88,7 +88,7 @@ fn peer(row: &Row<'_>, column: &'static str) -> Result<Peer, Skip> {
     Ok(uri.peer)
 }
 
-/// The wish for the name of a trunk: the row's description, or else the host.
+/// The preferred name of a trunk: the row's description, or else the host.
 fn trunk_name(row: &Row<'_>, peer: &Peer) -> String {
     let description = row.text("description");
     let is_telling = description.contains(|c: char| c.is_ascii_alphanumeric());

@@ -10,7 +10,7 @@ use super::{note_socket, peer};
 use crate::columns::AddedCells;
 use crate::import::Import;
 use crate::plan::{Admission, Keys, Login, Origin, Party, Plan, create_private, is_literal};
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::row::{Row, Skip};
 use crate::uri::{self, Peer, Uri};
 use crate::users::Users;
@@ -58,19 +58,19 @@ pub(crate) fn convert(import: &mut Import<'_>, users: &mut Users) -> anyhow::Res
         if !seen.insert((account.user.clone(), account.domain.clone(), server)) {
             return Err(Skip::new("", "an earlier row registers this address at this server"));
         }
-        let id = row.place().id.parse::<u32>().map_or(String::new(), |id| format!("-{id}"));
+        let id = row.location().id.parse::<u32>().map_or(String::new(), |id| format!("-{id}"));
         account.name.push_str(&id);
         if !names.insert(account.name.clone()) {
             account.name = format!("{}-row{}", account.name, accounts.len() + 1);
         }
         account.contact_user = users.name_for_carrier(&account.contact_user, row.text("l_domain"));
-        accounts.push((account, row.place(), row.added()));
+        accounts.push((account, row.location(), row.added()));
         Ok(())
     };
     import.read("uacreg", &["r_username", "r_domain"], |row, _| add(row, of_kamailio(row)?))?;
     import.read("registrant", &["registrar", "aor"], |row, _| add(row, of_opensips(row)?))?;
-    for (account, place, added) in accounts {
-        add_trunk(&mut import.plan, account, place, added)?;
+    for (account, location, added) in accounts {
+        add_trunk(&mut import.plan, account, location, added)?;
     }
     Ok(())
 }
@@ -191,7 +191,12 @@ fn credentials(
     Ok(Some(Credentials { realm: realm.to_owned(), username: username.to_owned(), secret }))
 }
 
-fn add_trunk(plan: &mut Plan, account: Account, place: Place, added: AddedCells) -> io::Result<()> {
+fn add_trunk(
+    plan: &mut Plan,
+    account: Account,
+    location: RowLocation,
+    added: AddedCells,
+) -> io::Result<()> {
     let Account { name, peer, user, domain, registrar, contact_user, expires_s, credentials } =
         account;
     let mut register = Keys::new().with("aor", format!("{user}@{domain}"));
@@ -212,13 +217,13 @@ fn add_trunk(plan: &mut Plan, account: Account, place: Place, added: AddedCells)
         let credentials = own.and(secret_key(plan, &name, secret)?);
         keys = keys.with("credentials", credentials.clone());
         let servers = [peer.clone(), registrar];
-        plan.logins.push(Login { place: place.clone(), servers, credentials });
+        plan.logins.push(Login { location: location.clone(), servers, credentials });
     }
     let origin = Some(Origin::of(&peer));
     let target = plan.own_trunk(&name, peer, keys).name.clone();
     let party = Party::Account { trunk: target.clone() };
     let roles = vec![name.clone()];
-    plan.admissions.push(Admission { place, origin, roles, party, added, needs_any_port: None });
+    plan.admissions.push(Admission { location, origin, roles, party, added, needs_any_port: None });
     let set = plan.route_set(&name);
     plan.route(set, &name, Keys::new().with("target", target));
     Ok(())

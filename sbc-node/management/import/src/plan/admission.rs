@@ -8,13 +8,13 @@ use sbc_base::cidr::Cidr;
 use sbc_contract::routing::Source;
 
 use crate::columns::AddedCells;
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::row::Row;
 use crate::uri::Peer;
 
 /// A row of a list of callers.
 pub struct Admission {
-    pub place: Place,
+    pub location: RowLocation,
     /// `None` if the row lets nobody in.
     pub origin: Option<Origin>,
     /// The lists that have the row, such as `dispatcher-1`: `--route` selects callers by them.
@@ -48,8 +48,8 @@ pub enum Party {
 
 impl Admission {
     pub fn new(row: &Row<'_>, origin: Option<Origin>, role: String, party: Party) -> Admission {
-        let (place, added) = (row.place(), row.added());
-        Admission { place, origin, roles: vec![role], party, added, needs_any_port: None }
+        let (location, added) = (row.location(), row.added());
+        Admission { location, origin, roles: vec![role], party, added, needs_any_port: None }
     }
 }
 

@@ -21,7 +21,7 @@ pub use self::list::List;
 use self::names::Names;
 use crate::columns::UnknownColumns;
 pub use crate::private::create_private;
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::uri::Peer;
 
 /// The trunk of the registrar's phones.
@@ -42,7 +42,7 @@ pub struct Trunk {
 
 /// The credentials of an account that registers. No `Debug`: they hold a password.
 pub struct Login {
-    pub place: Place,
+    pub location: RowLocation,
     /// Its proxy and its registrar.
     pub servers: [Peer; 2],
     pub credentials: Keys,
@@ -172,47 +172,52 @@ impl Plan {
 
     /// The trunk to a peer. Rows with the same peer and keys share one, which has the first name.
     /// `keys` are any of `[[trunk]]` except `name`, `class`, `interface`, `peers`, `sources` and `probe`.
-    pub fn trunk(&mut self, wish: &str, peer: Peer, keys: Keys) -> &mut Trunk {
+    pub fn trunk(&mut self, preferred_name: &str, peer: Peer, keys: Keys) -> &mut Trunk {
         let key = (peer.clone().normalized(), keys.to_string());
         if let Some(&index) = self.same_trunks.get(&key) {
             return &mut self.trunks[index];
         }
         self.same_trunks.insert(key, self.trunks.len());
-        self.own_trunk(wish, peer, keys)
+        self.own_trunk(preferred_name, peer, keys)
     }
 
     /// A trunk that no other row shares, because it counts calls against a limit.
-    pub fn own_trunk(&mut self, wish: &str, peer: Peer, keys: Keys) -> &mut Trunk {
-        let (name, peer) = (self.trunk_name(wish), peer.normalized());
+    pub fn own_trunk(&mut self, preferred_name: &str, peer: Peer, keys: Keys) -> &mut Trunk {
+        let (name, peer) = (self.trunk_name(preferred_name), peer.normalized());
         let index = self.trunks.len();
         self.trunks.push(Trunk { name, peer, keys, probe: false });
         &mut self.trunks[index]
     }
 
     /// A name that no trunk and no group has.
-    pub fn trunk_name(&mut self, wish: &str) -> String {
-        self.targets.unique(wish)
+    pub fn trunk_name(&mut self, preferred_name: &str) -> String {
+        self.targets.unique(preferred_name)
     }
 
     /// The name of the group with these trunks, of which there must be one. A trunk that is there
     /// twice keeps its first place and gets both weights. A route or a list must lead to the group.
-    pub fn group(&mut self, wish: &str, listed: &[Member], order: Order) -> String {
-        self.add_group(wish, listed, order, None)
+    pub fn group(&mut self, preferred_name: &str, listed: &[Member], order: Order) -> String {
+        self.add_group(preferred_name, listed, order, None)
     }
 
     /// As [`Plan::group`], but a call tries only the first usable trunk.
-    pub fn first_of_group(&mut self, wish: &str, listed: &[Member], order: Order) -> String {
-        self.add_group(wish, listed, order, Some(1))
+    pub fn first_of_group(
+        &mut self,
+        preferred_name: &str,
+        listed: &[Member],
+        order: Order,
+    ) -> String {
+        self.add_group(preferred_name, listed, order, Some(1))
     }
 
     fn add_group(
         &mut self,
-        wish: &str,
+        preferred_name: &str,
         listed: &[Member],
         order: Order,
         max_trunks: Option<i64>,
     ) -> String {
-        debug_assert!(!listed.is_empty(), "{wish} has no trunks");
+        debug_assert!(!listed.is_empty(), "{preferred_name} has no trunks");
         let mut members: Vec<Member> = Vec::new();
         for member in listed {
             match members.iter_mut().find(|own| own.trunk == member.trunk) {
@@ -222,7 +227,7 @@ impl Plan {
         }
         let name =
             self.same_groups.entry((members.clone(), order, max_trunks)).or_insert_with(|| {
-                let name = self.targets.unique(wish);
+                let name = self.targets.unique(preferred_name);
                 self.groups.push(Group { name: name.clone(), members, order, max_trunks });
                 name
             });
@@ -241,14 +246,14 @@ impl Plan {
 
     /// Adds a route to the end of a set. `keys` are any of `[[route]]` except `name` and `source`.
     /// `check` refuses a route whose calls an earlier one of the set takes.
-    pub fn route(&mut self, set: SetId, wish: &str, keys: Keys) {
-        let name = self.route_names.unique(wish);
+    pub fn route(&mut self, set: SetId, preferred_name: &str, keys: Keys) {
+        let name = self.route_names.unique(preferred_name);
         self.sets[set.0].routes.push(Keys::new().with("name", name).and(keys));
     }
 
     /// Adds a route to the end of the [local ones](Plan::local_routes).
-    pub fn local_route(&mut self, wish: &str, keys: Keys) {
-        let name = self.route_names.unique(wish);
+    pub fn local_route(&mut self, preferred_name: &str, keys: Keys) {
+        let name = self.route_names.unique(preferred_name);
         self.local_routes.push(Keys::new().with("name", name).and(keys));
     }
 
@@ -257,8 +262,8 @@ impl Plan {
         self.directory.join(name)
     }
 
-    /// Begins the file `WISH.csv`.
-    pub fn list(&mut self, wish: &str, header: &[&str]) -> io::Result<List> {
-        List::create(&self.directory, format!("{}.csv", self.files.unique(wish)), header)
+    /// Begins the file `PREFERRED_NAME.csv`.
+    pub fn list(&mut self, preferred_name: &str, header: &[&str]) -> io::Result<List> {
+        List::create(&self.directory, format!("{}.csv", self.files.unique(preferred_name)), header)
     }
 }

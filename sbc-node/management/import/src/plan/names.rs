@@ -13,11 +13,12 @@ const STEM_MAX: usize = 52;
 pub(super) struct Names(HashMap<String, u32>);
 
 impl Names {
-    /// The wish in the letters that names allow, with a number if it is taken.
-    pub(super) fn unique(&mut self, wish: &str) -> String {
-        // Names reach logs, metrics and CDRs, and most wishes are descriptions.
-        let wish = secret::before_label(wish);
-        let words = wish.split(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_');
+    /// The preferred name in the letters that names allow, with a number if it is taken.
+    pub(super) fn unique(&mut self, preferred_name: &str) -> String {
+        // Names reach logs, metrics and CDRs, and most preferred names are descriptions.
+        let preferred_name = secret::before_label(preferred_name);
+        let words =
+            preferred_name.split(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_');
         let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
         stem.truncate(STEM_MAX);
         // The readers of lists take a cell that begins otherwise for a number.

@@ -15,7 +15,7 @@ use super::prefix_file::{self, PrefixFile, REJECT, add_step};
 use super::{gateway, local, pcre};
 use crate::import::Import;
 use crate::plan::{Admission, Origin, Party, Plan};
-use crate::report::{Place, Report};
+use crate::report::{Report, RowLocation};
 use crate::row::{Row, Skip};
 use crate::uri::{self, Peer};
 
@@ -54,8 +54,8 @@ impl Rule<'_> {
         self.conditions.as_deref().map_or(["", ""], |[from, ruri]| [from, ruri])
     }
 
-    fn place(&self) -> Place {
-        Place { table: "lcr_rule", id: self.id.to_string() }
+    fn location(&self) -> RowLocation {
+        RowLocation { table: "lcr_rule", id: self.id.to_string() }
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) fn convert(import: &mut Import<'_>, now_s: i64) -> anyhow::Result<()>
         note_priorities(&mut import.report, &name, rules);
         note_weights(&mut import.report, &name, rules);
         for at in local::hidden(&import.plan, rules, |rule| &rule.prefix) {
-            import.report.note(&rules[at].place(), "prefix", &rules[at].prefix, local::HIDDEN);
+            import.report.note(&rules[at].location(), "prefix", &rules[at].prefix, local::HIDDEN);
         }
         let mut file = PrefixFile::new(&name, ["if-from", "if-ruri"]);
         for rules in rules.chunk_by(|a, b| a.prefix == b.prefix) {
@@ -126,8 +126,8 @@ fn note_priorities(report: &mut Report, set: &str, rules: &[Rule<'_>]) {
         if priorities().any(|own| shorter.iter().any(|(_, best)| *best <= own)) {
             let reason = "the longer prefix comes first, whatever the priorities; with \
                           priority_ordering = 1, Kamailio had another order";
-            let place = Place { table: "lcr_rule_target", id: String::new() };
-            return report.note(&place, "priority", set, reason);
+            let location = RowLocation { table: "lcr_rule_target", id: String::new() };
+            return report.note(&location, "priority", set, reason);
         }
         shorter.extend(priorities().min().map(|best| (prefix, best)));
     }
@@ -142,8 +142,8 @@ fn note_weights(report: &mut Report, set: &str, rules: &[Rule<'_>]) {
         if targets.any(|own| *weights.entry(own.priority).or_insert(own.weight) != own.weight) {
             let reason =
                 "the SBC shares calls in proportion, while Kamailio favoured the larger weight";
-            let place = Place { table: "lcr_rule_target", id: String::new() };
-            return report.note(&place, "weight", set, reason);
+            let location = RowLocation { table: "lcr_rule_target", id: String::new() };
+            return report.note(&location, "weight", set, reason);
         }
     }
 }
@@ -212,7 +212,7 @@ fn gateway(
             row.note("defunct", "the trunk stays disabled after this time, until you enable it");
         }
     }
-    let wish = match row.text("gw_name") {
+    let preferred_name = match row.text("gw_name") {
         "" => format!("lcr-gw-{}", row.text("id")),
         name => name.to_owned(),
     };
@@ -223,7 +223,7 @@ fn gateway(
         row.note("ip_addr", "empty, so no gateway of its instance may call, as with from_gw");
     }
     let needs_any_port = source.and_then(|source| mismatch(instance, source, transports));
-    let trunk = plan.trunk(&wish, Peer { host, port, transport }, keys).name.clone();
+    let trunk = plan.trunk(&preferred_name, Peer { host, port, transport }, keys).name.clone();
     let (origin, party) = (source.map(Origin::Network), Party::Gateway { trunk: trunk.clone() });
     let admission = plan.admissions.len();
     let new = Admission::new(row, origin, "lcr-gateways".to_owned(), party);
@@ -307,7 +307,7 @@ fn note_rivals(report: &mut Report, rules: &[Rule<'_>]) {
         if rule.is_stopper {
             let reason =
                 "it also stops the rules of its own prefix that are older or have no condition";
-            report.note(&rule.place(), "stopper", "1", reason);
+            report.note(&rule.location(), "stopper", "1", reason);
         }
         let mut is_tied = false;
         for target in &rule.targets {
@@ -317,7 +317,7 @@ fn note_rivals(report: &mut Report, rules: &[Rule<'_>]) {
         if is_tied {
             let reason =
                 "its gateways follow those of equal priority in other rules, and do not mix";
-            report.note(&rule.place(), "prefix", &rule.prefix, reason);
+            report.note(&rule.location(), "prefix", &rule.prefix, reason);
         }
     }
 }

@@ -45,14 +45,14 @@ pub(super) fn add_step(list: &mut String, targets: &[(&str, u32)]) {
 /// A prefix file with two columns of conditions. It is created with its first row, because a node
 /// refuses an empty one.
 pub(super) struct PrefixFile<'w> {
-    wish: &'w str,
+    preferred_name: &'w str,
     conditions: [&'static str; 2],
     list: Option<List>,
 }
 
 impl<'w> PrefixFile<'w> {
-    pub(super) fn new(wish: &'w str, conditions: [&'static str; 2]) -> PrefixFile<'w> {
-        PrefixFile { wish, conditions, list: None }
+    pub(super) fn new(preferred_name: &'w str, conditions: [&'static str; 2]) -> PrefixFile<'w> {
+        PrefixFile { preferred_name, conditions, list: None }
     }
 
     pub(super) fn add(
@@ -68,7 +68,7 @@ impl<'w> PrefixFile<'w> {
             None => {
                 let header =
                     ["prefix", "target", self.conditions[0], self.conditions[1], "on-failure"];
-                self.list.insert(plan.list(self.wish, &header)?)
+                self.list.insert(plan.list(self.preferred_name, &header)?)
             }
         };
         // A line that begins with `#` could be read as a comment.

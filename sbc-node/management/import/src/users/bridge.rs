@@ -41,14 +41,14 @@ pub(super) fn add_routes(users: &Users, old: SocketAddr, options: &Options, plan
         for domain in &users.domains {
             let keys = Keys::new().with("domain", domain);
             let old = plan.trunk(&format!("{name}-{domain}"), peer.clone(), keys).name.clone();
-            let wish = format!("users-{domain}");
+            let preferred_name = format!("users-{domain}");
             let aliases =
                 options.domain_alias.iter().filter(|own| own.domain.as_ref() == Some(domain));
             let hosts = [domain].into_iter().chain(aliases.map(|alias| &alias.host));
             let route = Keys::new().with_list("domain", hosts.map(|host| in_uri(host)));
             let route = route.and(to_users.clone());
-            let route = route.with("target", here_then(plan, &wish, old));
-            plan.local_route(&wish, route);
+            let route = route.with("target", here_then(plan, &preferred_name, old));
+            plan.local_route(&preferred_name, route);
         }
     }
     let route = to_users.with("target", here_then(plan, "users", name.clone()));
@@ -57,7 +57,7 @@ pub(super) fn add_routes(users: &Users, old: SocketAddr, options: &Options, plan
 }
 
 /// The group of the phones and a trunk to the old server.
-fn here_then(plan: &mut Plan, wish: &str, old: String) -> String {
+fn here_then(plan: &mut Plan, preferred_name: &str, old: String) -> String {
     let members = [PHONES.to_owned(), old].map(|trunk| Member { trunk, weight: 1 });
-    plan.group(wish, &members, Order::Listed)
+    plan.group(preferred_name, &members, Order::Listed)
 }

@@ -4,15 +4,15 @@ use sbc_lists::users as file;
 
 use super::{Users, can_log_in};
 use crate::plan::{Keys, Plan, is_literal};
-use crate::report::{Place, Report};
+use crate::report::{Report, RowLocation};
 
 pub(super) fn add(users: &Users, plan: &mut Plan, report: &mut Report) {
     for row in &users.rows {
         let keys = keys(row, users.has_tenants());
         if row.name.contains(['"', '\\', ':']) || !is_literal(&keys.to_string()) {
-            let place = Place { table: "subscriber", id: row.name.clone() };
+            let location = RowLocation { table: "subscriber", id: row.name.clone() };
             let reason = "only a users file can hold this name or one of its aliases";
-            report.skip(&place, "username", &row.name, reason);
+            report.skip(&location, "username", &row.name, reason);
         } else {
             plan.users.push(keys);
         }

@@ -8,12 +8,12 @@ use super::password::{Hashes, Stored};
 use crate::columns::AddedCells;
 use crate::import::Import;
 use crate::options::Options;
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::row::{Row, Skip};
 use crate::uri;
 
 struct Subscriber {
-    place: Place,
+    location: RowLocation,
     name: String,
     /// As the row spells it, because an HA1 depends on that; may be empty.
     written_domain: String,
@@ -39,7 +39,7 @@ pub(super) fn read(import: &mut Import<'_>, options: &Options) -> anyhow::Result
             return Err(Skip::new("domain", "not a host name or an IPv4 address (see --domain)"));
         }
         subscribers.push(Subscriber {
-            place: row.place(),
+            location: row.location(),
             name: row.text("username").to_owned(),
             written_domain,
             stored: Stored::of(row),
@@ -126,13 +126,13 @@ fn add(
     options: &Options,
     Import { plan, report, .. }: &mut Import<'_>,
 ) {
-    let table = subscriber.place.table;
+    let table = subscriber.location.table;
     let refusal = options.switches.refusal(table, &subscriber.added, &mut plan.unknown_columns);
     let lock = subscriber.lock(in_use, options).or(refusal);
     let is_locked = lock.is_some();
     let finding = lock.or_else(|| subscriber.doubt(in_use, options));
     let finding = finding.map(|(column, reason)| (column.to_owned(), reason));
-    let Subscriber { place, name, written_domain, stored, caller_id, .. } = subscriber;
+    let Subscriber { location, name, written_domain, stored, caller_id, .. } = subscriber;
     let own = uri::domain(&written_domain).filter(|_| options.domain.is_none());
     let domain = own.unwrap_or_else(|| users.domains[0].clone());
     let realm = users.realm.clone().unwrap_or_else(|| domain.clone());
@@ -144,23 +144,23 @@ fn add(
     let (md5, sha256) = (hashes.md5, hashes.sha256);
     let user = file::Row { md5, sha256, caller_id, ..file::Row::default() };
     if let Err(reason) = users.add(&name, &domain, user) {
-        return report.skip(&place, "username", &name, reason);
+        return report.skip(&location, "username", &name, reason);
     }
     if let Some((column, reason)) = finding {
-        report.note(&place, &column, "", reason);
+        report.note(&location, &column, "", reason);
     }
     if let Some((column, reason)) = hashes.doubt {
-        report.note(&place, column, "", reason);
+        report.note(&location, column, "", reason);
     }
     if hashes.are_stored && options.realm.is_none() && realm != written_domain {
         let reason = "the realm is not this domain, so ha1 may not fit (see --realm)";
-        report.note(&place, "domain", &written_domain, reason);
+        report.note(&location, "domain", &written_domain, reason);
     } else if written_domain.is_empty() && options.domain.is_none() {
         let reason = format!("empty: the user is in {domain} (see --domain)");
-        report.note(&place, "domain", "", reason);
+        report.note(&location, "domain", "", reason);
     }
     if name != name.to_lowercase() {
-        report.note(&place, "username", &name, "phones and callers must write its capitals too");
+        report.note(&location, "username", &name, "phones and callers must write its capitals too");
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) enum Harm {
     /// The emergency service finds the caller by its number, and calls back to it.
     Caller,
     /// The call may reach another party, or nobody.
-    Way,
+    Destination,
 }
 
 pub(super) struct Difference {
@@ -54,7 +54,7 @@ pub(super) struct Difference {
 impl Difference {
     fn new(kind: Kind, text: String) -> Difference {
         let harm = match kind {
-            Kind::Refused | Kind::Target | Kind::Number | Kind::Fallback => Harm::Way,
+            Kind::Refused | Kind::Target | Kind::Number | Kind::Fallback => Harm::Destination,
             Kind::Source | Kind::Request | Kind::Accepted | Kind::Refusal => Harm::None,
         };
         Difference { kind, harm, text, detail: String::new() }
@@ -142,7 +142,10 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
     if before.is_emergency && !after.is_emergency {
         let text = "no longer be exempt from limits".to_owned();
         // It comes first, because it causes other differences, such as a location that is dropped.
-        found.insert(0, Difference { harm: Harm::Way, ..Difference::new(Kind::Request, text) });
+        found.insert(
+            0,
+            Difference { harm: Harm::Destination, ..Difference::new(Kind::Request, text) },
+        );
     }
     found
 }
@@ -229,7 +232,13 @@ fn between_invites(old: &Leg, new: &Leg, verb: &str) -> Vec<Difference> {
         Difference { kind, harm, text, detail: format!("{new} instead of {old}") }
     };
     if old.called != new.called {
-        return vec![other(Kind::Number, Harm::Way, "called number", &old.called, &new.called)];
+        return vec![other(
+            Kind::Number,
+            Harm::Destination,
+            "called number",
+            &old.called,
+            &new.called,
+        )];
     }
     let mut found = Vec::new();
     if old.caller != new.caller {
@@ -238,8 +247,8 @@ fn between_invites(old: &Leg, new: &Leg, verb: &str) -> Vec<Difference> {
         found.push(other(Kind::Request, Harm::None, "offer", &old.media, &new.media));
     }
     let headers = old.other_headers(new).join(", ");
-    let harm = if old.is_misaddressed_in(new) { Harm::Way } else { Harm::None };
-    if harm == Harm::Way || (found.is_empty() && !headers.is_empty()) {
+    let harm = if old.is_misaddressed_in(new) { Harm::Destination } else { Harm::None };
+    if harm == Harm::Destination || (found.is_empty() && !headers.is_empty()) {
         let text = format!("{verb} {trunk} with changes in {headers}");
         found.push(Difference { harm, ..Difference::new(Kind::Request, text) });
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sbc_config::Config;
-use sbc_contract::consult::{Question, Reply};
+use sbc_contract::consult::{Reply, ServiceQuery};
 use sbc_contract::media::fake::FakeAnchor;
 use sbc_contract::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
 use sbc_contract::queues::QueueOutcome;
@@ -50,11 +50,11 @@ pub(super) struct Player {
     logins: HashMap<UserId, (String, String)>,
     now: Instant,
     played: u32,
-    /// The choice of a cell by a front is no change of a call's way.
+    /// The choice of a cell by a front is no change of a call's path.
     is_in_fleet: bool,
 }
 
-/// The way by which a call comes in.
+/// The path by which a call comes in.
 struct Arrival {
     flow: Flow,
     is_real: bool,
@@ -252,7 +252,7 @@ impl Player {
 fn start(config: Arc<sbc_contract::Config>, now: Instant) -> Core {
     let mut core = Core::new(config, [0; 32], WallClock::new(now, 0));
     // Shard 0 owns all users, and runs the script's timer. So this core asks for the phones of a user.
-    core.set_place(1, 1);
+    core.set_shard_index(1, 1);
     core.start_script(now);
     core
 }
@@ -355,10 +355,10 @@ impl Run<'_> {
                 answer @ Input::Here { .. } => Some(answer),
                 _ => None,
             },
-            Output::Ask { id, question } => {
+            Output::Ask { id, query } => {
                 self.has_consulted = true;
-                let reply = match *question {
-                    Question::LookUp(_) => Reply::Found(Ok(None)),
+                let reply = match *query {
+                    ServiceQuery::LookUp(_) => Reply::Found(Ok(None)),
                     other => other.unanswered(),
                 };
                 Some(Input::Answered { id, reply })
@@ -477,7 +477,7 @@ impl Run<'_> {
 
     fn outcome(&self, flow: &Flow, sender: Option<&Trunk>, is_emergency: bool) -> CallOutcome {
         let cdr = self.cdr.as_deref();
-        let queue = self.core.calls().find_map(|call| call.queue).map(|visit| visit.queue);
+        let queue = self.core.calls().find_map(|call| call.queue).map(|entry| entry.queue);
         let source = cdr.map(|cdr| &cdr.a.trunk).or(sender.map(Trunk::name));
         let status = self.reply.as_ref().and_then(Message::status).unwrap_or(0);
         let legs = match cdr {
@@ -560,9 +560,9 @@ impl Run<'_> {
         let ip = flow.remote.ip();
         let reply = self.reply.as_ref().map(|reply| String::from_utf8_lossy(reply.as_bytes()));
         let line = reply.as_deref().and_then(|text| text.lines().next()?.strip_prefix("SIP/2.0 "));
-        let visit = self.cdr.as_ref().and_then(|cdr| cdr.billing.queue.as_ref());
+        let entry = self.cdr.as_ref().and_then(|cdr| cdr.billing.queue.as_ref());
         let turned_away =
-            visit.filter(|it| matches!(it.outcome, QueueOutcome::Closed | QueueOutcome::Full));
+            entry.filter(|it| matches!(it.outcome, QueueOutcome::Closed | QueueOutcome::Full));
         let why = match (&self.cdr, cause) {
             _ if is_stranger && caller.trunk.is_empty() => format!("no trunk has the source {ip}"),
             _ if is_stranger => format!("{ip} is no source of trunk {} any more", caller.trunk),
@@ -571,17 +571,17 @@ impl Run<'_> {
             (None, _) if status == 0 || line == Some("403 Forbidden") => {
                 format!("an access list or a ban blocks {ip}")
             }
-            _ if let Some(visit) = turned_away => {
-                format!("queue {} is {}", visit.queue, visit.outcome.as_str())
+            _ if let Some(entry) = turned_away => {
+                format!("queue {} is {}", entry.queue, entry.outcome.as_str())
             }
             (Some(cdr), _)
-                if let Some(visit) = visit
+                if let Some(entry) = entry
                     && cdr
                         .attempts
                         .last()
                         .is_some_and(|last| *last.trunk == *WAITING_ROOM_TRUNK) =>
             {
-                format!("queue {} has no codec for its music", visit.queue)
+                format!("queue {} has no codec for its music", entry.queue)
             }
             (Some(cdr), _) => {
                 let why = cdr

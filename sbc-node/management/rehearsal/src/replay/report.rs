@@ -138,7 +138,7 @@ impl<'a> Report<'a> {
             Harm::None => false,
             // A portal keeps the numbers of its customers.
             Harm::Caller => !self.edited.is_some_and(|edited| edited.contains(&*before.source)),
-            Harm::Way => true,
+            Harm::Destination => true,
         };
         if !is_lost {
             return;

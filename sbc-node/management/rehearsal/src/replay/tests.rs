@@ -328,7 +328,7 @@ fn a_user_that_withholds_its_number_keeps_its_routes() {
 }
 
 #[test]
-fn users_of_a_core_registrar_and_of_the_directory_are_let_in_without_a_question() {
+fn users_of_a_core_registrar_and_of_the_directory_are_let_in_without_a_query() {
     let of_zoe = pb::SampledCall {
         from: "sip:zoe@example.com".to_owned(),
         user: "zoe@example.com".to_owned(),

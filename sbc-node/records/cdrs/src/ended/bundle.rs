@@ -18,7 +18,7 @@ const EXPANSION_MAX: usize = 255;
 pub(super) struct Head {
     pub(super) call: CallId,
     pub(super) is_final: bool,
-    /// The place of its line among all lines.
+    /// The position of its line among all lines.
     start: usize,
     end: usize,
 }

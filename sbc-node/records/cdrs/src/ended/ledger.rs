@@ -82,7 +82,7 @@ pub(super) trait Replica {
     fn held_by(&self, call: CallId, holder: u64) -> Option<HeldCdr>;
     /// The [holders](HeldCdr::holder) that are members, if this node is the one that inherits from
     /// all others.
-    fn members_if_heir(&self) -> Option<Vec<u64>>;
+    fn members_if_successor(&self) -> Option<Vec<u64>>;
 }
 
 /// A write to the replicated state.
@@ -94,7 +94,7 @@ pub(super) enum Proposal {
     Release(u64),
 }
 
-/// An order of the [`Ledger`].
+/// A command of the [`Ledger`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {
     /// Answered once by [`Ledger::answered`].
@@ -466,7 +466,7 @@ impl Ledger {
     /// have them already.
     fn inherit(&mut self, now: Instant, replica: &impl Replica, held: &[HeldCdr]) {
         let before = std::mem::take(&mut self.removed);
-        let Some(members) = replica.members_if_heir() else { return };
+        let Some(members) = replica.members_if_successor() else { return };
         for cdr in held.iter().filter(|cdr| !members.contains(&cdr.holder)) {
             // The first look is at once, because the nodes with the copies may be replaced next.
             let first = Removed { since: now, look_at: Some(now) };

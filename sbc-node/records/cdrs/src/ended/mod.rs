@@ -347,16 +347,16 @@ impl Replica for Handle {
         self.read(|tables| HeldCdr::find(tables, call, holder))
     }
 
-    fn members_if_heir(&self) -> Option<Vec<u64>> {
+    fn members_if_successor(&self) -> Option<Vec<u64>> {
         self.read(|tables| {
             let live = tables.nodes().filter(|(_, node)| node.state.is_live());
-            let is_heir = live.map(|(id, _)| id).min() == Some(self.id());
-            is_heir.then(|| tables.nodes().map(|(_, node)| lookup(&node.name)).collect())
+            let is_successor = live.map(|(id, _)| id).min() == Some(self.id());
+            is_successor.then(|| tables.nodes().map(|(_, node)| lookup(&node.name)).collect())
         })
     }
 }
 
-/// Carries out the orders of the ledger.
+/// Carries out the commands of the ledger.
 pub struct Settler {
     ended: EndedCalls,
     jobs: Receiver<Job>,

@@ -45,7 +45,7 @@ impl Replica for View<'_> {
         self.tables.items.get(&holder).cloned()
     }
 
-    fn members_if_heir(&self) -> Option<Vec<u64>> {
+    fn members_if_successor(&self) -> Option<Vec<u64>> {
         let members = (0..NODES).filter(|node| Some(*node) != self.tables.removed);
         let members: Vec<u64> = members.map(|node| node as u64).collect();
         (members.first() == Some(&(self.node as u64))).then_some(members)

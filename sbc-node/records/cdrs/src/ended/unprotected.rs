@@ -146,7 +146,7 @@ mod tests {
             None
         }
 
-        fn members_if_heir(&self) -> Option<Vec<u64>> {
+        fn members_if_successor(&self) -> Option<Vec<u64>> {
             None
         }
     }

@@ -152,8 +152,8 @@ prop_compose! {
             let outcome = sbc_contract::queues::QueueOutcome::Offer;
             let name: std::sync::Arc<str> = text.as_str().into();
             let turned_away = vec![(name.clone(), sbc_contract::queues::QueueOutcome::Full)];
-            let plain = sbc_contract::queues::QueueVisit::new(name.clone(), outcome);
-            Box::new(sbc_contract::queues::QueueVisit { agent: Some(name), turned_away, ..plain })
+            let plain = sbc_contract::queues::QueueEntry::new(name.clone(), outcome);
+            Box::new(sbc_contract::queues::QueueEntry { agent: Some(name), turned_away, ..plain })
         });
         cdr.billing.skipped_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
         cdr.media.iter_mut().for_each(|stream| stream.b.is_receive_only = true);

@@ -12,7 +12,7 @@ use sbc_contract::media::{
     Encryption, FaxReport, Interval, Mos, Quality, Side, SideStats, StreamStats, Suite, Transcoding,
 };
 use sbc_contract::net::{TlsFault, Transport};
-use sbc_contract::queues::{QueueOutcome, QueueVisit};
+use sbc_contract::queues::{QueueEntry, QueueOutcome};
 use sbc_contract::routing::{RejectCause, TrunkConfig};
 use sbc_contract::{
     AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, EndCause, EndedBy, Gap,
@@ -148,9 +148,9 @@ fn recordings() -> Vec<RecordingPart> {
     all
 }
 
-fn visit(outcome: QueueOutcome) -> Option<Box<QueueVisit>> {
+fn entry(outcome: QueueOutcome) -> Option<Box<QueueEntry>> {
     let agent = Some("101@a.example".into());
-    Some(Box::new(QueueVisit { agent, ..QueueVisit::new("600@a.example".into(), outcome) }))
+    Some(Box::new(QueueEntry { agent, ..QueueEntry::new("600@a.example".into(), outcome) }))
 }
 
 fn with_every_field() -> Cdr {
@@ -185,7 +185,7 @@ fn with_every_field() -> Cdr {
         takeovers: vec![3_000, 4_000],
         silent_since_ms: Some(4_500),
         contacts: [contact(Some("alpha".into())), contact(None)].into(),
-        queue: visit(QueueOutcome::Offer),
+        queue: entry(QueueOutcome::Offer),
         sms: None,
         vector: ChargingVector::parse("icid-value=1f;orig-ioi=a;term-ioi=b;transit-ioi=t.1")
             .map(Into::into),
@@ -270,7 +270,7 @@ fn calls() -> Vec<Cdr> {
     for outcome in QueueOutcome::ALL.into_iter().take(9) {
         let mut cdr = plain(5);
         cdr.b = Some(CdrLeg { trunk: TrunkConfig::WAITING_ROOM.into(), ..CdrLeg::default() });
-        cdr.billing.queue = visit(outcome);
+        cdr.billing.queue = entry(outcome);
         cdr.ended_by = match outcome {
             QueueOutcome::Abandoned => EndedBy::Caller,
             _ => EndedBy::Sbc(EndCause::Transferred),
@@ -282,10 +282,10 @@ fn calls() -> Vec<Cdr> {
 
 #[test]
 fn the_fields_of_a_text_keep_their_bytes() {
-    use sbc_contract::{CdrText, TextFate};
+    use sbc_contract::{CdrText, DeliveryStatus};
     let mut cdr = plain(6);
     let (said, receipt_of) = (Some("UNDELIV".to_owned()), Some(CallId(7)));
-    let text = CdrText { fate: TextFate::Undelivered, parts: 2, said, receipt_of };
+    let text = CdrText { delivery_status: DeliveryStatus::Undelivered, parts: 2, said, receipt_of };
     cdr.billing.sms = Some(Box::new(text));
     let mut line = Vec::new();
     super::write(&mut line, &cdr, "n", None);

@@ -14,8 +14,8 @@ use crate::pack::Unpacker;
 use crate::sample::{self, CYCLE_MS, CallPath};
 use crate::{Error, merge};
 
-/// The most ways through the configuration that are read from one day.
-const WAYS_MAX: usize = 200_000;
+/// The most paths through the configuration that are read from one day.
+const PATHS_MAX: usize = 200_000;
 /// The first part of each cycle that is read. The part doubles until it has enough calls.
 const FIRST_WINDOW_MS: u64 = 4;
 /// A call with longer URIs is left out, so that a reply has a bound.
@@ -32,14 +32,14 @@ impl Reader {
         let period = period(request.from_ms, request.to_ms);
         let size = sample::size(request);
         let mut even = Vec::new();
-        let mut ways = Vec::new();
+        let mut call_paths = Vec::new();
         let picked = self.each_day(&period, deadline, |day, file| {
             let period = period.start.max(day.start_ms())..period.end.min(day.end_ms());
-            ways.extend(last_of_each_way(file, day, &period)?);
+            call_paths.extend(last_of_each_path(file, day, &period)?);
             even.extend(lowest_ranks(file, day, &period, size)?);
             Ok(ControlFlow::Continue(()))
         })?;
-        let covering = sample::covering(ways);
+        let covering = sample::covering(call_paths);
         even.sort_unstable_by_key(|key| sample::rank(*key));
         even.truncate(size);
         let mut reply = pb::SampleCallsReply::default();
@@ -60,8 +60,8 @@ impl Reader {
     }
 }
 
-/// It jumps from way to way in the index. Days that an earlier release wrote have none.
-fn last_of_each_way(
+/// It jumps from path to path in the index. Days that an earlier release wrote have none.
+fn last_of_each_path(
     file: &Connection,
     day: Day,
     period: &Range<u64>,
@@ -72,17 +72,17 @@ fn last_of_each_way(
     )?;
     let (first, end) = CallPath::TERMS;
     let mut before = end.to_owned();
-    let mut ways = Vec::new();
-    for _ in 0..WAYS_MAX {
+    let mut call_paths = Vec::new();
+    for _ in 0..PATHS_MAX {
         let found = previous.query_row((first, &before), |row| row.try_into()).optional()?;
         let Some((term, id)): Option<(String, u64)> = found else { break };
         let key = Key::of_row(day, id);
         if period.contains(&key.started_ms) {
-            ways.extend(CallPath::parse(&term).map(|way| (way, key)));
+            call_paths.extend(CallPath::parse(&term).map(|call_path| (call_path, key)));
         }
         before = term;
     }
-    Ok(ways)
+    Ok(call_paths)
 }
 
 /// At least the `size` calls with the lowest ranks, if the period has as many.

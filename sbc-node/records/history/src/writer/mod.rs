@@ -58,7 +58,7 @@ pub struct Added {
 
 /// The treatment of a CDR that is new to its day. Each one is counted in the totals.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Treatment {
     Stored,
     /// Not stored, because of the rate or the size.
     Omitted,
@@ -211,20 +211,20 @@ impl Writer {
         position: &[u8],
     ) -> Result<Added, Error> {
         let mut added = Added::default();
-        let mut by_day: BTreeMap<Day, Vec<(&Record<'_>, Fate)>> = BTreeMap::new();
+        let mut by_day: BTreeMap<Day, Vec<(&Record<'_>, Treatment)>> = BTreeMap::new();
         let mut pace = self.pace;
         for record in records {
             if let Some(day) = self.kept_day(record.key.started_ms, now_ms) {
                 let is_wanted =
                     pace.admits(record.ended_ms(), self.settings.rate) || record.had_trouble();
-                let fate = if self.erased.has(record.id()) {
-                    Fate::Erased
+                let treatment = if self.erased.has(record.id()) {
+                    Treatment::Erased
                 } else if is_wanted && !self.is_too_large() {
-                    Fate::Stored
+                    Treatment::Stored
                 } else {
-                    Fate::Omitted
+                    Treatment::Omitted
                 };
-                by_day.entry(day).or_default().push((record, fate));
+                by_day.entry(day).or_default().push((record, treatment));
             } else {
                 added.skipped += 1;
             }
@@ -472,30 +472,30 @@ fn put_position(file: &Connection, serial: u64, value: &[u8]) -> Result<(), Erro
 fn put_records(
     batch: &mut Batch<'_>,
     node: &str,
-    records: &[(&Record<'_>, Fate)],
+    records: &[(&Record<'_>, Treatment)],
     mut added: Added,
 ) -> Result<Added, Error> {
     let mut tally = Tally::default();
-    for (record, fate) in records {
+    for (record, treatment) in records {
         if batch.knows(record)? {
             added.repeated += 1;
             continue;
         }
-        match fate {
-            Fate::Stored => {
+        match treatment {
+            Treatment::Stored => {
                 batch.put_call(record)?;
                 added.stored += 1;
             }
-            Fate::Omitted => {
+            Treatment::Omitted => {
                 batch.omit(record)?;
                 added.omitted += 1;
             }
-            Fate::Erased => {
+            Treatment::Erased => {
                 batch.omit(record)?;
                 added.repeated += 1;
             }
         }
-        tally.count(record, *fate == Fate::Omitted);
+        tally.count(record, *treatment == Treatment::Omitted);
     }
     batch.add_totals(node, tally)?;
     Ok(added)

@@ -68,7 +68,7 @@ pub struct Step {
 /// The story of a call, from the number that was dialled to its end.
 pub fn steps(record: &ShownCall) -> Vec<Step> {
     let mut story = Story(Vec::new());
-    let source = side_place(record, Side::Caller);
+    let source = side_endpoint(record, Side::Caller);
     if let Some(sms) = &record.sms {
         let parties = format!("{} sent an SMS to {}", caller(record), called(record));
         story.at(record.started, format!("{parties}, from {source}."));
@@ -125,7 +125,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
             }
             None => "it took the call".to_owned(),
         };
-        story.more(format!("Tried {}: {outcome}.", record.place(&attempt.trunk, attempt.peer)));
+        story.more(format!("Tried {}: {outcome}.", record.endpoint(&attempt.trunk, attempt.peer)));
         if let Some(said) = attempt.said.as_ref().filter(|_| !attempt.is_out_of_reach()) {
             story.more(format!("It said: {said}."));
         }
@@ -173,8 +173,10 @@ impl Story {
     }
 }
 
-fn side_place(record: &ShownCall, side: Side) -> String {
-    record.place_of(side).map_or_else(|| "an unknown target".to_owned(), |place| place.to_string())
+fn side_endpoint(record: &ShownCall, side: Side) -> String {
+    record
+        .endpoint_of(side)
+        .map_or_else(|| "an unknown target".to_owned(), |endpoint| endpoint.to_string())
 }
 
 /// The caller's number or user name.

@@ -1,12 +1,12 @@
 //! The story of an SMS, and the cause of its failure.
 
-use sbc_cdr_words::read::TextFate;
+use sbc_cdr_words::read::DeliveryStatus;
 
 use super::finding::Finding;
 use crate::record::Sms;
 use crate::shown::ShownCall;
 
-/// The fate as a sentence.
+/// The delivery status as a sentence.
 pub(super) fn end(record: &ShownCall, text: &Sms) -> String {
     let words = record.hangup.as_deref().unwrap_or(text.fate.as_str());
     let words = words.strip_prefix("the ").map_or(words.to_owned(), |rest| format!("The {rest}"));
@@ -18,16 +18,23 @@ pub(super) fn end(record: &ShownCall, text: &Sms) -> String {
 
 pub(super) fn finding(record: &ShownCall, text: &Sms) -> Option<Finding> {
     let advice = match text.fate {
-        TextFate::Submitted | TextFate::Delivered | TextFate::Received | TextFate::Later(_) => {
+        DeliveryStatus::Submitted
+        | DeliveryStatus::Delivered
+        | DeliveryStatus::Received
+        | DeliveryStatus::Later(_) => {
             return None;
         }
-        TextFate::Unconfirmed => "Ask the SMSC's operator, or raise `smpp.response-timeout`.",
-        TextFate::Refused | TextFate::Undelivered => {
+        DeliveryStatus::Unconfirmed => "Ask the SMSC's operator, or raise `smpp.response-timeout`.",
+        DeliveryStatus::Refused | DeliveryStatus::Undelivered => {
             "Check both numbers, and ask the SMSC's operator."
         }
-        TextFate::Expired => "Look for an alarm of the SMSC at that time, or for an absent user.",
-        TextFate::NoCredit => "Check the sender's account in the charging system.",
-        TextFate::Dropped => "Give the number to a user or a ring group, and check the routes.",
+        DeliveryStatus::Expired => {
+            "Look for an alarm of the SMSC at that time, or for an absent user."
+        }
+        DeliveryStatus::NoCredit => "Check the sender's account in the charging system.",
+        DeliveryStatus::Dropped => {
+            "Give the number to a user or a ring group, and check the routes."
+        }
     };
     let kind = format!("sms-{}", text.fate.as_str());
     Some(Finding { kind, what: end(record, text), advice: advice.to_owned() })

@@ -1,4 +1,4 @@
-//! Messages to one name server: questions that no cache may answer, and signed updates.
+//! Messages to one name server: queries that no cache may answer, and signed updates.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -151,7 +151,7 @@ impl Record {
             return Some(if self.suspended.is_some() { Action::Resume } else { Action::DrawKey });
         }
         let issued = self.issued.as_ref()?;
-        // RFC 9773 §4.3: no questions about an expired certificate.
+        // RFC 9773 §4.3: no queries about an expired certificate.
         let asks = (issued.ask_at_ms.max(limited_until_ms)..issued.not_after_ms).contains(&now_ms);
         asks.then_some(Action::AskWindow { chain: &issued.chain })
     }
@@ -351,7 +351,7 @@ impl Record {
         self.order.take()
     }
 
-    /// A failed question raises no alarm: the planned time stays.
+    /// A failed query raises no alarm: the planned time stays.
     fn take_window(&mut self, result: Result<StepResult, Fault>, moment: Moment) {
         let Some(issued) = &mut self.issued else { return };
         match result {

@@ -18,7 +18,7 @@ use sbc_base::secret::Secret;
 use sbc_http::{Client, Url};
 
 use crate::config::AwsConfig;
-use crate::provider::{Address, Failure, Group, Notes, Operation, Place, Provider};
+use crate::provider::{Address, Failure, Group, GroupLocation, Notes, Operation, Provider};
 
 pub(crate) use instance::from_environment;
 use xml::{Interface, Route};
@@ -140,11 +140,11 @@ impl Aws {
         self.api.describe("DescribeRouteTables", list("RouteTableId", tables), xml::routes).await
     }
 
-    async fn place_of_addresses(
+    async fn locate_addresses(
         &self,
         device: &str,
         addresses: &[IpAddr],
-    ) -> Result<Place, Failure> {
+    ) -> Result<GroupLocation, Failure> {
         let own = self.own_interface(device).await?;
         if let Some(absent) = addresses.iter().find(|ip| !own.addresses.contains(ip)) {
             // Other networks may have the same private address.
@@ -155,24 +155,24 @@ impl Aws {
                 ("Filter.2.Value.1", &absent.to_string()),
             ]);
             return Ok(match self.interfaces(filters).await.as_deref() {
-                Ok([other, ..]) => Place::elsewhere(&other.id),
-                Ok([]) => Place::elsewhere("no machine"),
-                Err(_) => Place::elsewhere("another machine"),
+                Ok([other, ..]) => GroupLocation::elsewhere(&other.id),
+                Ok([]) => GroupLocation::elsewhere("no machine"),
+                Err(_) => GroupLocation::elsewhere("another machine"),
             });
         }
         // The API lists an address before the move is done. The metadata follow the packets.
         Ok(match self.api.instance.addresses(device).await {
             Some(arrived) if addresses.iter().any(|ip| !arrived.contains(ip)) => {
-                Place::elsewhere("the former machine")
+                GroupLocation::elsewhere("the former machine")
             }
-            Some(_) | None => Place::Here,
+            Some(_) | None => GroupLocation::Here,
         })
     }
 
-    async fn place(&self, moves: Moves<'_>) -> Result<Place, Failure> {
+    async fn locate_group(&self, moves: Moves<'_>) -> Result<GroupLocation, Failure> {
         for (device, addresses) in &moves.secondary {
-            if let elsewhere @ Place::Elsewhere(_) =
-                self.place_of_addresses(device, addresses).await?
+            if let elsewhere @ GroupLocation::Elsewhere(_) =
+                self.locate_addresses(device, addresses).await?
             {
                 return Ok(elsewhere);
             }
@@ -182,10 +182,10 @@ impl Aws {
             let own = self.api.instance.interface(&routed.address.device).await?;
             let target = routed.among(&routes)?.interface.as_deref();
             if target != Some(&own) {
-                return Ok(Place::elsewhere(target.unwrap_or("no machine")));
+                return Ok(GroupLocation::elsewhere(target.unwrap_or("no machine")));
             }
         }
-        Ok(Place::Here)
+        Ok(GroupLocation::Here)
     }
 
     async fn check_addresses(&self, device: &str, addresses: &[IpAddr]) -> Result<Notes, Failure> {
@@ -260,8 +260,8 @@ impl Provider for Aws {
         Box::pin(self.take(Moves::of(std::slice::from_ref(group))))
     }
 
-    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, Place> {
-        Box::pin(self.place(Moves::of(std::slice::from_ref(group))))
+    fn locate<'a>(&'a self, group: &'a Group) -> Operation<'a, GroupLocation> {
+        Box::pin(self.locate_group(Moves::of(std::slice::from_ref(group))))
     }
 
     fn check<'a>(&'a self, groups: &'a [Group]) -> Operation<'a, Notes> {

@@ -164,18 +164,18 @@ async fn after_a_check_that_moves_nothing_a_takeover_needs_no_metadata() {
 #[tokio::test]
 async fn a_group_is_here_once_the_api_and_the_metadata_have_all_its_addresses() {
     let (aws, cloud) = start(None).await;
-    assert_eq!(aws.locate(&group()).await, Ok(Place::elsewhere("eni-other")));
+    assert_eq!(aws.locate(&group()).await, Ok(GroupLocation::elsewhere("eni-other")));
     cloud.lock().answers.insert("DescribeRouteTables", table("172.16.0.1/32", "eni-own"));
-    assert_eq!(aws.locate(&group()).await, Ok(Place::Here));
+    assert_eq!(aws.locate(&group()).await, Ok(GroupLocation::Here));
     cloud.lock().metadata.insert("/local-ipv4s", "10.0.1.5".to_owned());
-    assert_eq!(aws.locate(&group()).await, Ok(Place::elsewhere("the former machine")));
+    assert_eq!(aws.locate(&group()).await, Ok(GroupLocation::elsewhere("the former machine")));
     cloud.lock().metadata.remove("/local-ipv4s");
-    assert_eq!(aws.locate(&group()).await, Ok(Place::Here));
+    assert_eq!(aws.locate(&group()).await, Ok(GroupLocation::Here));
     cloud
         .lock()
         .answers
         .insert("DescribeNetworkInterfaces", interface("eni-own", false, "10.0.1.5"));
-    assert!(matches!(aws.locate(&group()).await, Ok(Place::Elsewhere(_))));
+    assert!(matches!(aws.locate(&group()).await, Ok(GroupLocation::Elsewhere(_))));
 }
 
 #[tokio::test]

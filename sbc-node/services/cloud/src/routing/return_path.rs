@@ -80,42 +80,42 @@ impl ReturnPath<'_> {
         if peer.is_ipv4() != ip.is_ipv4() {
             return Ok(None);
         }
-        let way = self.tables.way(ip, peer);
-        if way == Egress::Unreachable {
+        let egress = self.tables.egress(ip, peer);
+        if egress == Egress::Unreachable {
             return Err(Failure::new(format!("there is no route from {ip} to the peer {peer}")));
         }
-        match self.detour(way) {
+        match self.detour(egress) {
             Some(detour) => {
                 Err(Failure::new(format!("the route from {ip} to the peer {peer} {detour}")))
             }
-            None => Ok(self.note_unknown(way)),
+            None => Ok(self.note_unknown(egress)),
         }
     }
 
     /// An address without a public one may have no peers beyond its own routes.
     fn check_default(&self, internet: IpAddr) -> Result<Option<String>, Failure> {
         let Address { ip, advertise, .. } = self.address;
-        let way = self.tables.way(*ip, internet);
-        if way == Egress::Unreachable {
+        let egress = self.tables.egress(*ip, internet);
+        if egress == Egress::Unreachable {
             return Ok(Some(format!("{UNTRIED_PEERS}. There is no default route from {ip}")));
         }
-        let Some(detour) = self.detour(way) else { return Ok(self.note_unknown(way)) };
+        let Some(detour) = self.detour(egress) else { return Ok(self.note_unknown(egress)) };
         match advertise {
             Some(_) => Err(Failure::new(format!("the default route from {ip} {detour}"))),
             None => Ok(Some(format!("{UNTRIED_PEERS}. The default route from {ip} {detour}"))),
         }
     }
 
-    fn note_unknown(&self, way: Egress) -> Option<String> {
+    fn note_unknown(&self, egress: Egress) -> Option<String> {
         let ip = self.address.ip;
-        (way == Egress::Unknown).then(|| {
+        (egress == Egress::Unknown).then(|| {
             format!("not tried: routes from {ip} with several next hops, or behind a goto")
         })
     }
 
-    /// Describes a way by another network interface than that of the address.
-    fn detour(&self, way: Egress) -> Option<String> {
-        let Egress::Device(index) = way else { return None };
+    /// Describes a route by another network interface than that of the address.
+    fn detour(&self, egress: Egress) -> Option<String> {
+        let Egress::Device(index) = egress else { return None };
         let other = self.interfaces.get(&index)?;
         let own = &self.address.device;
         let is_interface = self.interfaces.values().any(|name| name == own);
@@ -190,7 +190,7 @@ mod tests {
                 ip(&format!("address add {FLOATING} dev second"));
                 let kernel = namespace::try_ip(&format!("route get {PEER} from {FLOATING}"));
                 assert_eq!(
-                    kernel.is_ok_and(|way| way.contains("dev second")),
+                    kernel.is_ok_and(|egress| egress.contains("dev second")),
                     is_right,
                     "{changes}"
                 );

@@ -1,7 +1,7 @@
 //! A copy of the kernel's routing rules and routes, and a look-up in it.
 //!
 //! The kernel's own look-up refuses a source address that the machine does not have, and a standby must
-//! know its way before it gets the address.
+//! know its route before it gets the address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,7 +19,7 @@ use super::with_netlink;
 const ROUTES_MAX: usize = 16_384;
 const LOCAL_TABLE: u32 = 255;
 
-/// The fate of a packet.
+/// The handling of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Egress {
     /// It leaves by the device with this index.
@@ -37,7 +37,7 @@ struct Route {
     destination: Cidr,
     metric: u32,
     /// `None` for a route that sends the look-up on to the next rule.
-    way: Option<Egress>,
+    egress: Option<Egress>,
     /// Whether a program has made its destination local, without an address on a device.
     is_foreign_local: bool,
 }
@@ -70,10 +70,10 @@ impl Tables {
         Ok(Tables { rules, routes })
     }
 
-    /// The way of an unmarked packet that this machine sends.
-    pub(super) fn way(&self, from: IpAddr, to: IpAddr) -> Egress {
+    /// The path of an unmarked packet that this machine sends.
+    pub(super) fn egress(&self, from: IpAddr, to: IpAddr) -> Egress {
         for rule in self.rules.iter().filter(|rule| selects(rule, from, to)) {
-            let way = match rule.header.action {
+            let egress = match rule.header.action {
                 RuleAction::ToTable => self.look_up(rule, to),
                 RuleAction::Blackhole | RuleAction::Unreachable | RuleAction::Prohibit => {
                     Some(Egress::Unreachable)
@@ -81,8 +81,8 @@ impl Tables {
                 RuleAction::Goto => Some(Egress::Unknown),
                 _ => None,
             };
-            if let Some(way) = way {
-                return way;
+            if let Some(egress) = egress {
+                return egress;
             }
         }
         Egress::Unreachable
@@ -105,7 +105,7 @@ impl Tables {
         if suppressed.is_some_and(|bits| best.destination.prefix_len() <= bits) {
             return None;
         }
-        best.way
+        best.egress
     }
 
     /// Whether the machine accepts all packets for an address, although no device has it.
@@ -155,7 +155,7 @@ fn route(message: &RouteMessage, any: IpAddr) -> Route {
     let destination = Cidr::new(network, header.destination_prefix_length);
     // Network plugins reach each pod of the machine by such a route.
     let is_container = !has_gateway && destination == Cidr::host(network);
-    let way = match header.kind {
+    let egress = match header.kind {
         RouteType::Unicast if !is_container => Some(device.map_or(Egress::Unknown, Egress::Device)),
         RouteType::BlackHole | RouteType::Unreachable | RouteType::Prohibit => {
             Some(Egress::Unreachable)
@@ -166,5 +166,5 @@ fn route(message: &RouteMessage, any: IpAddr) -> Route {
     let is_foreign_local = table == LOCAL_TABLE
         && header.kind == RouteType::Local
         && header.protocol != RouteProtocol::Kernel;
-    Route { table, destination, metric, way, is_foreign_local }
+    Route { table, destination, metric, egress, is_foreign_local }
 }

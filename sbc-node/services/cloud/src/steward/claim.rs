@@ -19,7 +19,7 @@ use super::contract::{Output, Reply, Request};
 use super::report::{Delivery, GroupReport};
 use super::retry::{Outbox, Retry};
 use super::traffic::Traffic;
-use crate::provider::{Failure, Group, Place};
+use crate::provider::{Failure, Group, GroupLocation};
 
 /// The interval of reads while a group arrives, and once it is overdue.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -181,10 +181,10 @@ impl Claim {
             Err(failure) if self.ask.awaits(id) => self.ask.fail(now, failure, outbox),
             Err(failure) => self.read.fail(now, failure, outbox),
             Ok(None) => self.note_accepted(now),
-            Ok(Some(place)) => {
-                match place {
-                    Place::Here => self.note_here(now, outbox),
-                    Place::Elsewhere(machine) => self.note_elsewhere(now, machine),
+            Ok(Some(location)) => {
+                match location {
+                    GroupLocation::Here => self.note_here(now, outbox),
+                    GroupLocation::Elsewhere(machine) => self.note_elsewhere(now, machine),
                 }
                 self.read.succeed(Some(self.next_read(now)));
             }

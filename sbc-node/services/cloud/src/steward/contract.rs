@@ -7,7 +7,7 @@ use std::time::Duration;
 use sbc_base::alarm::Alarm;
 
 use super::report::Report;
-use crate::provider::{Failure, Place};
+use crate::provider::{Failure, GroupLocation};
 
 /// The way in which a cloud learns where to deliver a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct Placement {
     pub holder: u64,
     pub planned: Option<PlannedMove>,
     /// The nodes that could take the group from this one in a drain, the most suitable first.
-    pub heirs: Vec<u64>,
+    pub successors: Vec<u64>,
 }
 
 /// The log's request that a holder releases a group.
@@ -65,8 +65,8 @@ pub enum Request {
     Check,
 }
 
-/// The result of a [`Request`]. Only `Locate` has a place.
-pub type Reply = Result<Option<Place>, Failure>;
+/// The result of a [`Request`]. Only `Locate` has a location.
+pub type Reply = Result<Option<GroupLocation>, Failure>;
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ struct GroupState {
     claim: Option<Claim>,
     departure: Option<Departure>,
     /// The successor of the last move that was given up. A drain prefers others.
-    failed_heir: Option<u64>,
+    failed_successor: Option<u64>,
     /// The earliest time for the next proposal of a move.
     propose_at: Instant,
 }
@@ -63,7 +63,7 @@ impl Steward {
             group: group.clone(),
             claim: None,
             departure: None,
-            failed_heir: None,
+            failed_successor: None,
             propose_at: now,
         };
         Steward {
@@ -260,7 +260,7 @@ impl GroupState {
             .get_or_insert_with(|| Departure::new(now, planned, steering, is_flowing));
         departure.step(now, self.group.number, facts);
         if departure.is_abandoned() {
-            self.failed_heir = Some(planned.to);
+            self.failed_successor = Some(planned.to);
         }
     }
 
@@ -291,10 +291,10 @@ impl GroupState {
     }
 
     /// The node to which a drain moves the group. One without a provider could not ask for it.
-    fn heir(&self, placement: &Placement, facts: &Facts) -> Option<u64> {
-        let heirs = placement.heirs.iter().copied();
-        let able = heirs.filter(|id| is_up(facts, *id) && report_of(facts, *id).is_some());
-        able.min_by_key(|id| (!has_passed(facts, *id), self.failed_heir == Some(*id)))
+    fn successor(&self, placement: &Placement, facts: &Facts) -> Option<u64> {
+        let successors = placement.successors.iter().copied();
+        let able = successors.filter(|id| is_up(facts, *id) && report_of(facts, *id).is_some());
+        able.min_by_key(|id| (!has_passed(facts, *id), self.failed_successor == Some(*id)))
     }
 
     /// Begins the moves of a drain, and calls off those that were given up.
@@ -313,7 +313,7 @@ impl GroupState {
             {
                 None
             }
-            Some((Phase::Abandoned { .. }, _)) | None => self.heir(placement, facts),
+            Some((Phase::Abandoned { .. }, _)) | None => self.successor(placement, facts),
         };
         if let Some(to) = to {
             self.propose_at = now + WRITE_AGAIN;
@@ -358,7 +358,7 @@ impl GroupState {
         }
         let Some(placement) = facts.groups.get(&number) else { return };
         let is_flowing = if placement.holder == id {
-            verdict.may_hand_over &= facts.is_hurried || self.heir(placement, facts).is_none();
+            verdict.may_hand_over &= facts.is_hurried || self.successor(placement, facts).is_none();
             self.is_flowing()
         } else {
             let is_flowing =

@@ -187,17 +187,20 @@ fn price(cell: &str) -> Result<Price, String> {
     };
     let bare = without_currency(cell);
     whole(&bare)?;
-    let (units, places) = bare.split_once(['.', ',']).unwrap_or((&bare, ""));
+    let (units, decimals) = bare.split_once(['.', ',']).unwrap_or((&bare, ""));
     let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
-    if units.is_empty() && places.is_empty() || !digits(units) || !digits(places) || units.len() > 9
+    if units.is_empty() && decimals.is_empty()
+        || !digits(units)
+        || !digits(decimals)
+        || units.len() > 9
     {
         return Err(wrong());
     }
     // Decimal places after the sixth are dropped.
-    let places: String = places.chars().chain("000000".chars()).take(6).collect();
+    let decimals: String = decimals.chars().chain("000000".chars()).take(6).collect();
     let units: u64 = if units.is_empty() { 0 } else { units.parse().map_err(|_| wrong())? };
-    let places: u64 = places.parse().map_err(|_| wrong())?;
-    Ok(Price::Millionths(units * 1_000_000 + places))
+    let decimals: u64 = decimals.parse().map_err(|_| wrong())?;
+    Ok(Price::Millionths(units * 1_000_000 + decimals))
 }
 
 /// The number of a price, without the currency before or after it.

@@ -93,7 +93,7 @@ pub fn of(source: &DeckSource) -> Result<Arc<Deck>, Faults> {
     })
 }
 
-/// The deck in a file of a version, and its digest. `own` is the place of the node's file of that name.
+/// The deck in a file of a version, and its digest. `own` is the location of the node's file of that name.
 ///
 /// # Errors
 /// The mistakes in the file.

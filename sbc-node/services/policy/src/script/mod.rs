@@ -108,12 +108,12 @@ impl LuaSource {
             lua.load(include_str!("replay.lua")).set_name("=replay").call::<()>(clock)?;
         }
         let triggers = HookTriggers::new().every_nth_instruction(LOOK_EVERY);
-        lua.set_global_hook(triggers, |_, place| {
+        lua.set_global_hook(triggers, |_, location| {
             if budget::check().is_ok() {
                 return Ok(VmState::Continue);
             }
-            let file = place.source().short_src.unwrap_or_default().into_owned();
-            let line = place.current_line().unwrap_or_default();
+            let file = location.source().short_src.unwrap_or_default().into_owned();
+            let line = location.current_line().unwrap_or_default();
             Err(mlua::Error::runtime(format!("{file}:{line}: the time limit is over")))
         })?;
         let mut script = LuaScript {
@@ -197,7 +197,7 @@ impl LuaScript {
     }
 
     fn start(&mut self, hook: Hook, scene: Scene) -> mlua::Result<HookResult> {
-        let Some(function) = self.hooks.get(place(hook)).and_then(Option::as_ref) else {
+        let Some(function) = self.hooks.get(location(hook)).and_then(Option::as_ref) else {
             return Err(mlua::Error::runtime("there is no such function"));
         };
         let thread = match self.spare.take() {
@@ -267,7 +267,7 @@ impl LuaScript {
         match outcome {
             Ok(HookResult::Waits(ticket, look_up)) => HookResult::Waits(ticket, look_up),
             Ok(outcome) => {
-                stats.runs[place(hook)].fetch_add(1, Ordering::Relaxed);
+                stats.runs[location(hook)].fetch_add(1, Ordering::Relaxed);
                 // In a replay every target fails, which the calls after this one must not notice.
                 if hook == Hook::Failure && self.shared.is_replay() {
                     self.journal.undo(&self.shared, self.shared.table_ms());
@@ -276,7 +276,7 @@ impl LuaScript {
                 outcome
             }
             Err(error) => {
-                stats.failures[place(hook)].fetch_add(1, Ordering::Relaxed);
+                stats.failures[location(hook)].fetch_add(1, Ordering::Relaxed);
                 self.journal.undo(&self.shared, self.shared.table_ms());
                 self.log(hook.function(), &error);
                 HookResult::Failed(self.on_error)
@@ -306,7 +306,7 @@ impl LuaScript {
 
 impl Script for LuaScript {
     fn has(&self, hook: Hook) -> bool {
-        self.hooks.get(place(hook)).is_some_and(Option::is_some)
+        self.hooks.get(location(hook)).is_some_and(Option::is_some)
     }
 
     fn run(&mut self, hook: Hook, scene: Scene) -> HookResult {
@@ -357,20 +357,20 @@ impl Script for LuaScript {
     }
 }
 
-fn place(hook: Hook) -> usize {
+fn location(hook: Hook) -> usize {
     Hook::ALL.iter().position(|one| *one == hook).unwrap_or(0)
 }
 
-/// An error with its place, without the stack.
+/// An error with its location, without the stack.
 fn one_line(error: &mlua::Error) -> String {
     let mlua::Error::CallbackError { traceback, cause } = error else {
         return first_line(&error.to_string());
     };
     let text = one_line(cause);
     // A function of the SBC has refused something: the stack has the line that called it.
-    let place = traceback.lines().filter_map(place_of).next();
-    match place.filter(|place| !text.starts_with(place)) {
-        Some(place) => format!("{place} {text}"),
+    let location = traceback.lines().filter_map(location_of).next();
+    match location.filter(|location| !text.starts_with(location)) {
+        Some(location) => format!("{location} {text}"),
         None => text,
     }
 }
@@ -381,13 +381,13 @@ fn first_line(text: &str) -> String {
 }
 
 /// `policy.lua:3:` of a line such as `policy.lua:3: in function 'on_request'`.
-fn place_of(line: &str) -> Option<&str> {
+fn location_of(line: &str) -> Option<&str> {
     let line = line.trim();
     let (file, rest) = line.split_once(':')?;
     let (number, _) = rest.split_once(':')?;
-    let is_place =
+    let is_location =
         !file.starts_with(['[', '=']) && file != "prelude" && number.parse::<u32>().is_ok();
-    is_place.then(|| line.get(..file.len() + number.len() + 2)).flatten()
+    is_location.then(|| line.get(..file.len() + number.len() + 2)).flatten()
 }
 
 /// The name under which errors show a script.

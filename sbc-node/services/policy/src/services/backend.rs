@@ -61,7 +61,7 @@ pub(super) enum Backend {
 }
 
 impl Backend {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     ///
     /// # Errors
     /// The configuration cannot be used.
@@ -267,8 +267,8 @@ fn enum_step(records: Vec<RData>, number: &str) -> Option<EnumStep> {
     });
     // A tel URI only repeats the number, with its routing number.
     let is_number = |step: &EnumStep| matches!(step, EnumStep::Uri(uri) if uri.get(..4).is_some_and(|s| s.eq_ignore_ascii_case("tel:")));
-    let (numbers, places): (Vec<_>, Vec<_>) = steps.partition(is_number);
-    places.into_iter().chain(numbers).next()
+    let (numbers, locations): (Vec<_>, Vec<_>) = steps.partition(is_number);
+    locations.into_iter().chain(numbers).next()
 }
 
 /// Whether a record is about calls: `E2U+sip` (RFC 3764), `E2U+pstn:sip` and `E2U+pstn:tel` (RFC
@@ -296,8 +296,8 @@ fn substituted(rule: &str, number: &str) -> Option<String> {
     while let Some(c) = rest.next() {
         match c {
             '\\' => {
-                let place = rest.next()?.to_digit(10)?;
-                let capture = captures.get(usize::try_from(place).ok()?);
+                let position = rest.next()?.to_digit(10)?;
+                let capture = captures.get(usize::try_from(position).ok()?);
                 uri.push_str(capture.map_or("", |text| text.as_str()));
             }
             c => uri.push(c),

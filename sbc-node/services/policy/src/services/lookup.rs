@@ -32,7 +32,7 @@ pub struct LookupConfig {
     /// The time for which an answer is cached, also a negative one.
     pub keep: Duration,
     pub entries_max: usize,
-    /// Questions per second to the service.
+    /// Queries per second to the service.
     pub per_second: u32,
     /// The answer while the service fails.
     pub fallback: Option<Box<str>>,
@@ -48,7 +48,7 @@ pub struct LookupStats {
     pub nothing: AtomicU64,
     pub cached: AtomicU64,
     pub failed: AtomicU64,
-    /// The budget of questions was used up.
+    /// The budget of queries was used up.
     pub refused: AtomicU64,
     /// Failures since the last answer.
     failures: Failures,
@@ -67,7 +67,7 @@ pub struct Lookup {
 #[derive(Default)]
 struct State {
     cache: HashMap<Vec<Box<str>>, (Instant, LookupResult)>,
-    /// The current second of the budget, and questions in it.
+    /// The current second of the budget, and queries in it.
     second: Option<(Instant, u32)>,
 }
 
@@ -120,12 +120,12 @@ impl Lookup {
 
     fn may_ask(&self, now: Instant) -> bool {
         let mut state = self.state.lock();
-        let (begun, questions) = match state.second {
-            Some((begun, questions)) if now < begun + Duration::from_secs(1) => (begun, questions),
+        let (begun, queries) = match state.second {
+            Some((begun, queries)) if now < begun + Duration::from_secs(1) => (begun, queries),
             Some(_) | None => (now, 0),
         };
-        let may = questions < self.config.per_second;
-        state.second = Some((begun, questions.saturating_add(1)));
+        let may = queries < self.config.per_second;
+        state.second = Some((begun, queries.saturating_add(1)));
         may
     }
 

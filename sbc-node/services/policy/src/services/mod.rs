@@ -1,7 +1,7 @@
 //! Services outside the node for new calls: lookups and applications.
 //!
 //! ```text
-//! shard ─ Question ─▶ channel ─▶ Services ─▶ lookup.rs ─▶ backend.rs: HTTP, SQL, LDAP, Redis, memcached, DNS
+//! shard ─ Query ─▶ channel ─▶ Services ─▶ lookup.rs ─▶ backend.rs: HTTP, SQL, LDAP, Redis, memcached, DNS
 //!   ▲                                    ├─▶ control.rs: an application decides
 //!   │                                    └─▶ push.rs: wakes a phone
 //!   └────────── Reply, within the deadline of each ┘
@@ -32,7 +32,7 @@ use futures_util::future::{join_all, join3};
 use hashbrown::HashMap;
 use sbc_base::alarm::{Alarm, distinct};
 use sbc_base::supervisor::supervised;
-use sbc_contract::consult::{Consulting, Decision, Findings, LookUp, Question, Reply, Subject};
+use sbc_contract::consult::{Consulting, Decision, Findings, LookUp, Reply, ServiceQuery, Subject};
 use sbc_contract::routing::LookupAnswer;
 use sbc_contract::sip::{UriRef, bare_user};
 use sbc_contract::{DynCore, Input, ResolveId};
@@ -50,8 +50,8 @@ use sbc_edge::resolve::servers::Client;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::Handle;
 
-/// Questions of shards that may wait.
-const QUESTIONS_MAX: usize = 16_384;
+/// Queries of shards that may wait.
+const QUERIES_MAX: usize = 16_384;
 
 /// The use of a lookup's answer for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -154,12 +154,12 @@ pub struct Services {
 /// Services that are not in force yet.
 pub struct PreparedServices(Set);
 
-/// A shard's question.
+/// A shard's query.
 #[derive(Debug)]
-pub struct PendingQuestion {
+pub struct PendingQuery {
     pub shard: usize,
     pub id: ResolveId,
-    pub question: Box<Question>,
+    pub query: Box<ServiceQuery>,
 }
 
 impl Services {
@@ -219,21 +219,21 @@ impl Services {
         self.set.store(Arc::new(prepared.0));
     }
 
-    /// Answers a question about a call.
-    pub async fn answer(&self, question: &Question) -> Reply {
+    /// Answers a query about a call.
+    pub async fn answer(&self, query: &ServiceQuery) -> Reply {
         let set = self.set.load_full();
-        match question {
-            Question::Screen(subject) => Reply::Screened(set.screen(subject).await),
-            Question::LookUp(look_up) => Reply::Found(set.find(look_up).await),
+        match query {
+            ServiceQuery::Screen(subject) => Reply::Screened(set.screen(subject).await),
+            ServiceQuery::LookUp(look_up) => Reply::Found(set.find(look_up).await),
             // The node gives these to another component, if it has one.
-            Question::Credit(_) | Question::CreditUnused(_) | Question::Line(_) => {
-                question.unanswered()
+            ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) | ServiceQuery::Line(_) => {
+                query.unanswered()
             }
-            Question::Push(wake) => Reply::Pushed(match &set.push {
+            ServiceQuery::Push(wake) => Reply::Pushed(match &set.push {
                 Some(push) => push.wake(wake).await,
                 None => false,
             }),
-            Question::Control { application, subject, route } => {
+            ServiceQuery::Control { application, subject, route } => {
                 Reply::Controlled(match set.applications.get(application) {
                     Some(application) => application.decide(subject, route, &set.targets).await,
                     None => Decision::None,
@@ -361,16 +361,16 @@ impl Source for Services {
     }
 }
 
-/// Answers the shards' questions until all shards are gone.
+/// Answers the shards' queries until all shards are gone.
 async fn serve(
     services: Arc<Services>,
-    mut questions: mpsc::Receiver<PendingQuestion>,
+    mut queries: mpsc::Receiver<PendingQuery>,
     shards: Arc<[Handle<DynCore>]>,
 ) {
-    while let Some(PendingQuestion { shard, id, question }) = questions.recv().await {
+    while let Some(PendingQuery { shard, id, query }) = queries.recv().await {
         let (services, handle) = (Arc::clone(&services), shards.get(shard).cloned());
         tokio::spawn(async move {
-            let reply = services.answer(&question).await;
+            let reply = services.answer(&query).await;
             if let Some(handle) = handle {
                 // The call waits for this answer, so it must not be dropped.
                 handle.put(Command::Input(Input::Answered { id, reply })).await;
@@ -379,13 +379,10 @@ async fn serve(
     }
 }
 
-/// Starts the services on the current runtime; returns the channel for questions.
-pub fn start(
-    services: &Arc<Services>,
-    shards: Vec<Handle<DynCore>>,
-) -> mpsc::Sender<PendingQuestion> {
-    let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
-    tokio::spawn(supervised("services", serve(Arc::clone(services), questions, Arc::from(shards))));
+/// Starts the services on the current runtime; returns the channel for queries.
+pub fn start(services: &Arc<Services>, shards: Vec<Handle<DynCore>>) -> mpsc::Sender<PendingQuery> {
+    let (sender, queries) = mpsc::channel(QUERIES_MAX);
+    tokio::spawn(supervised("services", serve(Arc::clone(services), queries, Arc::from(shards))));
     sender
 }
 

@@ -1,10 +1,10 @@
 //! The connections of a look-up to one of its servers, and the state of that server.
 //!
-//! A connection carries one question at a time. If the question fails or is late, the connection is
-//! closed, so that no later question can read its answer and the server stops working on it.
+//! A connection carries one query at a time. If the query fails or is late, the connection is
+//! closed, so that no later query can read its answer and the server stops working on it.
 //!
-//! Each question runs in a task of its own. It goes on until its deadline when another server has
-//! answered first, and a panic of the client ends only that question.
+//! Each query runs in a task of its own. It goes on until its deadline when another server has
+//! answered first, and a panic of the client ends only that query.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -17,9 +17,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// Longest time to make a connection. One that is too late for its question serves later ones.
+/// Longest time to make a connection. One that is too late for its query serves later ones.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
-/// Firewalls forget a connection that stays silent, and the next question on it would be lost.
+/// Firewalls forget a connection that stays silent, and the next query on it would be lost.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 /// The pause between two probes of a server that fails.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -36,14 +36,14 @@ pub(super) type LookupAnswer = anyhow::Result<Option<Box<str>>>;
 /// The client of one server. An error means that the server or the connection has failed.
 pub(super) trait Protocol: Send + Sync + 'static {
     type Connection: Send + 'static;
-    type Question: Clone + Send + Sync + 'static;
+    type Query: Clone + Send + Sync + 'static;
 
     fn connect(&self) -> impl Future<Output = anyhow::Result<Self::Connection>> + Send;
 
     fn ask(
         &self,
         connection: &mut Self::Connection,
-        question: &Self::Question,
+        query: &Self::Query,
     ) -> impl Future<Output = anyhow::Result<LookupAnswer>> + Send;
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Pool<P: Protocol> {
 struct State<P: Protocol> {
     /// The one that was used last is at the end.
     idle: Vec<(Instant, P::Connection)>,
-    fault: Option<Fault<P::Question>>,
+    fault: Option<Fault<P::Query>>,
     is_probed: bool,
 }
 
@@ -77,28 +77,28 @@ struct Fault<Q> {
     cause: String,
     /// Failures in a row.
     count: u64,
-    /// The latest question of the look-up, which the next probe asks.
-    question: Q,
+    /// The latest query of the look-up, which the next probe asks.
+    query: Q,
 }
 
 impl<P: Protocol> Pool<P> {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     pub(super) fn new(name: &str, protocol: P, limits: Limits) -> Arc<Pool<P>> {
         let permits = Arc::new(Semaphore::new(limits.connections));
         let state = Mutex::new(State { idle: Vec::new(), fault: None, is_probed: false });
         Arc::new(Pool { name: name.into(), protocol, limits, permits, state })
     }
 
-    /// Starts a question. The error names the server.
+    /// Starts a query. The error names the server.
     pub(super) fn ask(
         self: &Arc<Self>,
-        question: &P::Question,
+        query: &P::Query,
     ) -> impl Future<Output = anyhow::Result<LookupAnswer>> + Send + use<P> {
         let pool = Arc::clone(self);
-        let question = question.clone();
+        let query = query.clone();
         let task = tokio::spawn(async move {
-            let result = pool.attempt(&question).await;
-            if pool.note(&result, question) {
+            let result = pool.attempt(&query).await;
+            if pool.note(&result, query) {
                 tokio::spawn(probe(Arc::downgrade(&pool)));
             }
             result.map_err(|cause| anyhow!("{}: {cause}", pool.name))
@@ -106,11 +106,11 @@ impl<P: Protocol> Pool<P> {
         async move { task.await.context("the node stops")? }
     }
 
-    /// The cause, if the last question to the server has failed. Its next probe asks `question`.
-    pub(super) fn fault(&self, question: &P::Question) -> Option<String> {
+    /// The cause, if the last query to the server has failed. Its next probe asks `query`.
+    pub(super) fn fault(&self, query: &P::Query) -> Option<String> {
         let mut state = self.lock();
         let fault = state.fault.as_mut()?;
-        fault.question = question.clone();
+        fault.query = query.clone();
         Some(format!("{}: {}", self.name, fault.cause))
     }
 
@@ -120,8 +120,8 @@ impl<P: Protocol> Pool<P> {
         Some(format!("server {} fails: {}", self.name, fault.cause))
     }
 
-    async fn attempt(self: &Arc<Self>, question: &P::Question) -> Result<LookupAnswer, String> {
-        let result = timeout(self.limits.deadline, self.exchange(question)).await;
+    async fn attempt(self: &Arc<Self>, query: &P::Query) -> Result<LookupAnswer, String> {
+        let result = timeout(self.limits.deadline, self.exchange(query)).await;
         let error = match result {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) => error,
@@ -132,11 +132,11 @@ impl<P: Protocol> Pool<P> {
         Err(format!("{error:#}").chars().filter(|c| !c.is_control()).take(CAUSE_MAX).collect())
     }
 
-    async fn exchange(self: &Arc<Self>, question: &P::Question) -> anyhow::Result<LookupAnswer> {
+    async fn exchange(self: &Arc<Self>, query: &P::Query) -> anyhow::Result<LookupAnswer> {
         let permit = Arc::clone(&self.permits).acquire_owned().await?;
         if let Some(mut connection) = self.take_idle() {
-            // After an error the question is repeated: the server may have closed the connection.
-            if let Ok(answer) = guarded(self.protocol.ask(&mut connection, question)).await {
+            // After an error the query is repeated: the server may have closed the connection.
+            if let Ok(answer) = guarded(self.protocol.ask(&mut connection, query)).await {
                 self.keep(connection);
                 return Ok(answer);
             }
@@ -152,13 +152,13 @@ impl<P: Protocol> Pool<P> {
         });
         let (made, _permit) = receiver.await?;
         let mut connection = made?;
-        let answer = guarded(self.protocol.ask(&mut connection, question)).await?;
+        let answer = guarded(self.protocol.ask(&mut connection, query)).await?;
         self.keep(connection);
         Ok(answer)
     }
 
-    /// Notes the result of a question. Returns whether probes have to begin.
-    fn note(&self, result: &Result<LookupAnswer, String>, question: P::Question) -> bool {
+    /// Notes the result of a query. Returns whether probes have to begin.
+    fn note(&self, result: &Result<LookupAnswer, String>, query: P::Query) -> bool {
         if !self.limits.has_others {
             return false;
         }
@@ -168,15 +168,15 @@ impl<P: Protocol> Pool<P> {
         if count == ALARM_AFTER {
             tracing::warn!(server = %self.name, cause = cause.as_str(), "a server of a lookup fails");
         }
-        state.fault = Some(Fault { cause: cause.clone(), count, question });
+        state.fault = Some(Fault { cause: cause.clone(), count, query });
         !std::mem::replace(&mut state.is_probed, true)
     }
 
-    /// The question of the next probe; `None` ends the probes.
-    fn next_probe(&self) -> Option<P::Question> {
+    /// The query of the next probe; `None` ends the probes.
+    fn next_probe(&self) -> Option<P::Query> {
         let mut state = self.lock();
         state.is_probed = state.fault.is_some();
-        state.fault.as_ref().map(|fault| fault.question.clone())
+        state.fault.as_ref().map(|fault| fault.query.clone())
     }
 
     fn take_idle(&self) -> Option<P::Connection> {
@@ -199,10 +199,10 @@ async fn probe<P: Protocol>(pool: Weak<Pool<P>>) {
     loop {
         tokio::time::sleep(PROBE_EVERY).await;
         let Some(pool) = pool.upgrade() else { return };
-        let Some(question) = pool.next_probe() else { return };
-        let result = pool.attempt(&question).await;
-        let latest = pool.lock().fault.as_ref().map(|fault| fault.question.clone());
-        pool.note(&result, latest.unwrap_or(question));
+        let Some(query) = pool.next_probe() else { return };
+        let result = pool.attempt(&query).await;
+        let latest = pool.lock().fault.as_ref().map(|fault| fault.query.clone());
+        pool.note(&result, latest.unwrap_or(query));
     }
 }
 
@@ -261,7 +261,7 @@ pub(super) mod tests {
 
     impl Protocol for Fake {
         type Connection = ();
-        type Question = ();
+        type Query = ();
 
         async fn connect(&self) -> anyhow::Result<()> {
             self.connections.fetch_add(1, Ordering::Relaxed);

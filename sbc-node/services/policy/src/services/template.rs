@@ -1,4 +1,4 @@
-//! The texts of a question and of its answer, for all kinds of look-ups.
+//! The texts of a query and of its answer, for all kinds of look-ups.
 
 /// Puts the arguments into a text, each escaped.
 pub(super) fn fill(text: &str, arguments: &[Box<str>], escape: impl Fn(&str) -> String) -> String {
@@ -6,12 +6,12 @@ pub(super) fn fill(text: &str, arguments: &[Box<str>], escape: impl Fn(&str) -> 
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('{') {
         out.push_str(before);
-        let place = after
-            .split_once('}')
-            .and_then(|(place, after)| Some((place.parse::<usize>().ok()?.checked_sub(1)?, after)));
-        match place {
-            Some((place, after)) => {
-                out.push_str(&escape(arguments.get(place).map_or("", |text| &**text)));
+        let position = after.split_once('}').and_then(|(position, after)| {
+            Some((position.parse::<usize>().ok()?.checked_sub(1)?, after))
+        });
+        match position {
+            Some((position, after)) => {
+                out.push_str(&escape(arguments.get(position).map_or("", |text| &**text)));
                 rest = after;
             }
             None => {

@@ -157,8 +157,8 @@ impl Verifier {
             }
             chain.push(first);
         }
-        for (place, passport) in chain.iter().enumerate() {
-            let fresh_s = if place == 0 { FRESH_S } else { FRESH_BEFORE_S };
+        for (position, passport) in chain.iter().enumerate() {
+            let fresh_s = if position == 0 { FRESH_S } else { FRESH_BEFORE_S };
             let is_early = passport.issued_s > now_s + FRESH_S;
             if is_early || passport.issued_s.saturating_add(fresh_s) < now_s {
                 return Err(Fault::Stale);

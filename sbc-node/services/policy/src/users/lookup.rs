@@ -23,8 +23,8 @@ use super::radius::{Radius, RadiusConfig, RadiusStats};
 use super::sql::{Sql, SqlConfig};
 use crate::failures::Failures;
 
-/// Questions of shards that may wait.
-const QUESTIONS_MAX: usize = 8_192;
+/// Queries of shards that may wait.
+const QUERIES_MAX: usize = 8_192;
 /// Shortest time between two log lines about a failing system.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// The subject of the alarms.
@@ -39,9 +39,9 @@ pub enum LookupConfig {
     Radius(RadiusConfig),
 }
 
-/// A shard's question about a user.
+/// A shard's query about a user.
 #[derive(Debug)]
-pub struct Question {
+pub struct UserQuery {
     pub shard: usize,
     pub id: ResolveId,
     pub ask: Box<AskUser>,
@@ -105,7 +105,7 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     ///
     /// # Errors
     /// The configuration is invalid.
@@ -206,13 +206,13 @@ impl Lookup {
     }
 }
 
-/// Answers the shards' questions until all shards are gone.
+/// Answers the shards' queries until all shards are gone.
 pub async fn serve(
     lookup: Arc<Lookup>,
-    mut questions: mpsc::Receiver<Question>,
+    mut queries: mpsc::Receiver<UserQuery>,
     shards: Arc<[Handle<DynCore>]>,
 ) {
-    while let Some(Question { shard, id, ask }) = questions.recv().await {
+    while let Some(UserQuery { shard, id, ask }) = queries.recv().await {
         let (lookup, handle) = (Arc::clone(&lookup), shards.get(shard).cloned());
         tokio::spawn(async move {
             let found = lookup.find(&ask).await;
@@ -224,17 +224,17 @@ pub async fn serve(
     }
 }
 
-/// Starts the lookups on the current runtime; returns the channel for questions.
+/// Starts the lookups on the current runtime; returns the channel for queries.
 pub fn start(
     lookup: &Arc<Lookup>,
     shards: Vec<Handle<DynCore>>,
     metrics: &Metrics,
-) -> mpsc::Sender<Question> {
+) -> mpsc::Sender<UserQuery> {
     metrics.register(Arc::clone(&lookup.stats));
-    let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
+    let (sender, queries) = mpsc::channel(QUERIES_MAX);
     tokio::spawn(supervised(
         "lookup of users",
-        serve(Arc::clone(lookup), questions, Arc::from(shards)),
+        serve(Arc::clone(lookup), queries, Arc::from(shards)),
     ));
     sender
 }

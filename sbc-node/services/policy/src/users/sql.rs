@@ -35,7 +35,7 @@ pub(super) struct Sql {
 }
 
 impl Sql {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     ///
     /// # Errors
     /// The connection string is invalid.

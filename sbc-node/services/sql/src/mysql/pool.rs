@@ -1,7 +1,7 @@
 //! A small pool of connections to MySQL. A statement whose caller gives up is killed.
 //!
 //! The driver's pool knows one server only, and waits for the answer to an abandoned statement
-//! before it frees the connection's place.
+//! before it frees the connection's permit.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -29,9 +29,9 @@ const LOGIN_MIN: Duration = Duration::from_secs(3);
 /// Longest time to kill a statement whose caller has given up. That takes a login, and the server
 /// is likely to be slow just then.
 const KILL_WITHIN: Duration = Duration::from_secs(15);
-/// The part of that time in which the statement keeps its place in the pool. After it, the place
+/// The part of that time in which the statement keeps its permit of the pool. After it, the permit
 /// may serve another server.
-const PLACE_KEPT: Duration = Duration::from_secs(2);
+const PERMIT_KEPT: Duration = Duration::from_secs(2);
 /// Prepared statements of a connection. The server has one limit for those of all its clients.
 const PREPARED_MAX: usize = 8;
 /// The rows that are read of a statement of this crate. A table has 4,096 columns at most.
@@ -43,7 +43,7 @@ pub(super) struct Pool {
     /// The server that has answered last, and is tried first.
     current: AtomicUsize,
     idle: Mutex<Vec<Session>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     wait: Duration,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Session {
     pub(super) meter: Meter,
     /// A unique comment at the beginning of its statements.
     mark: String,
-    /// The place of its server in the address.
+    /// The position of its server in the address.
     server: usize,
     statement_bytes_max: usize,
 }
@@ -80,21 +80,21 @@ impl Pool {
             must_write: address.must_write,
             current: AtomicUsize::new(0),
             idle: Mutex::default(),
-            places: Arc::new(Semaphore::new(config.connections)),
+            permits: Arc::new(Semaphore::new(config.connections)),
             wait: config.wait,
         })
     }
 
     /// An idle connection, which the server may have closed meanwhile, or else a new one.
     pub(super) async fn lease(self: &Arc<Pool>) -> anyhow::Result<Lease> {
-        let place = timeout(self.wait, Arc::clone(&self.places).acquire_owned()).await;
-        let place = place.ok().context("no answer in time: all connections are in use")??;
+        let permit = timeout(self.wait, Arc::clone(&self.permits).acquire_owned()).await;
+        let permit = permit.ok().context("no answer in time: all connections are in use")??;
         let session = self.idle().pop();
         let mut lease = Lease {
             pool: Arc::clone(self),
             is_reused: session.is_some(),
             session,
-            place: Some(place),
+            permit: Some(permit),
             is_running: false,
         };
         if lease.is_reused {
@@ -154,7 +154,7 @@ pub(super) struct Lease {
     pool: Arc<Pool>,
     /// `None` once the connection has failed.
     session: Option<Session>,
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
     is_reused: bool,
     is_running: bool,
 }
@@ -240,14 +240,14 @@ impl Drop for Lease {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        // Holding the place bounds the number of connections that kill.
-        let (Session { server, mark, .. }, place) = (session, self.place.take());
+        // Holding the permit bounds the number of connections that kill.
+        let (Session { server, mark, .. }, permit) = (session, self.permit.take());
         let route = self.pool.servers[server].clone();
         // A server that is gone has nothing to kill.
         let killing = runtime.spawn(async move { timeout(KILL_WITHIN, kill(route, mark)).await });
         runtime.spawn(async move {
-            let _ = timeout(PLACE_KEPT, killing).await;
-            drop(place);
+            let _ = timeout(PERMIT_KEPT, killing).await;
+            drop(permit);
         });
     }
 }

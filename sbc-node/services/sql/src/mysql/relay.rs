@@ -28,7 +28,7 @@ const TLS_FLAG: u8 = 0x08;
 /// The request for TLS is the beginning of the login.
 const TLS_REQUEST_BYTES: usize = 32;
 
-/// The way to one server.
+/// The path to one server.
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) server: Server,

@@ -105,18 +105,18 @@ impl Table {
     fn statement(&self, records: &[Record]) -> (String, Vec<Value>) {
         let (mut rows, mut values) = (Vec::new(), Vec::new());
         for record in records {
-            let mut places = Vec::new();
+            let mut placeholders = Vec::new();
             for column in &self.columns {
                 let value = column.value(record.get(&column.name).unwrap_or(&Json::Null));
                 // A default stands in for `null` where the column does not take `null`.
                 if value == Value::NULL && !column.takes_null {
-                    places.push("DEFAULT");
+                    placeholders.push("DEFAULT");
                 } else {
-                    places.push("?");
+                    placeholders.push("?");
                     values.push(value);
                 }
             }
-            rows.push(format!("({})", places.join(", ")));
+            rows.push(format!("({})", placeholders.join(", ")));
         }
         let names: Vec<String> = self.columns.iter().map(|column| quote(&column.name)).collect();
         let (names, rows) = (names.join(", "), rows.join(", "));

@@ -37,7 +37,7 @@ pub(super) fn parse(address: &str) -> Result<Config, String> {
     text.parse().map_err(|error| mistake(&error))
 }
 
-/// The places of an option in the address.
+/// The positions of an option in the address.
 struct Setting {
     name: Range<usize>,
     value: Range<usize>,

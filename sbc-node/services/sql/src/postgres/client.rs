@@ -73,8 +73,8 @@ impl ToSql for Text<'_> {
 /// inferred.
 fn typed<'a>(query: &str, values: &'a [Text<'a>]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
     let used = placeholders::find(query, Dialect::Postgres);
-    let is_used = |place: usize| used.iter().any(|found| found.number == Some(place));
-    let kind = |place: usize| if is_used(place) { Type::UNKNOWN } else { Type::TEXT };
+    let is_used = |position: usize| used.iter().any(|found| found.number == Some(position));
+    let kind = |position: usize| if is_used(position) { Type::UNKNOWN } else { Type::TEXT };
     let typed = |(at, value): (usize, &'a Text<'a>)| (value as &(dyn ToSql + Sync), kind(at + 1));
     values.iter().enumerate().map(typed).collect()
 }

@@ -71,7 +71,7 @@ impl Connector {
         Ok(session.client.cancel_token().cancel_query_raw(stream, tls).await?)
     }
 
-    /// The servers of the host at this place of the address. With `hostaddr`, `host` is only the name
+    /// The servers of the host at this position of the address. With `hostaddr`, `host` is only the name
     /// in the certificate.
     async fn resolve(&self, at: usize) -> anyhow::Result<Vec<Server>> {
         let ports = self.address.get_ports();

@@ -101,33 +101,33 @@ fn utc(unix_s: i64) -> String {
 /// places are shown.
 fn numeric(raw: &[u8]) -> Option<String> {
     let word = |at: usize| Some(u16::from_be_bytes([*raw.get(at)?, *raw.get(at + 1)?]));
-    let (count, weight, sign, places) = (word(0)?, word(2)?.cast_signed(), word(4)?, word(6)?);
+    let (count, weight, sign, decimals) = (word(0)?, word(2)?.cast_signed(), word(4)?, word(6)?);
     let negative = match sign {
         0 => false,
         0x4000 => true,
         // Not a number, or infinite.
         _ => return None,
     };
-    let group = |place: i32| {
-        let at = usize::try_from(i32::from(weight) - place).ok();
+    let group = |position: i32| {
+        let at = usize::try_from(i32::from(weight) - position).ok();
         let at = at.filter(|at| *at < usize::from(count));
         at.map_or(Some(0), |at| word(8 + at * 2))
     };
     let mut text = String::from(if negative { "-" } else { "" });
     let mut whole = String::new();
-    for place in (0..=i32::from(weight).max(0)).rev() {
-        whole.push_str(&format!("{:04}", group(place)?));
+    for position in (0..=i32::from(weight).max(0)).rev() {
+        whole.push_str(&format!("{:04}", group(position)?));
     }
     let whole = whole.trim_start_matches('0');
     text.push_str(if whole.is_empty() { "0" } else { whole });
-    let places = usize::from(places);
+    let decimals = usize::from(decimals);
     let mut rest = String::new();
-    let mut place = -1;
-    while rest.len() < places {
-        rest.push_str(&format!("{:04}", group(place)?));
-        place -= 1;
+    let mut position = -1;
+    while rest.len() < decimals {
+        rest.push_str(&format!("{:04}", group(position)?));
+        position -= 1;
     }
-    if let Some(rest) = rest.get(..places).filter(|rest| !rest.is_empty()) {
+    if let Some(rest) = rest.get(..decimals).filter(|rest| !rest.is_empty()) {
         text.push('.');
         text.push_str(rest);
     }
@@ -142,12 +142,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_numeric_keeps_its_value(whole in 0..100_000_000_u32, places in 0..10_000_u16, negative: bool) {
+        fn a_numeric_keeps_its_value(whole in 0..100_000_000_u32, decimals in 0..10_000_u16, negative: bool) {
             let [high, low] = [whole / 10_000, whole % 10_000].map(|group| u16::try_from(group).unwrap());
-            let words = [3, 1, if negative { 0x4000 } else { 0 }, 4, high, low, places];
+            let words = [3, 1, if negative { 0x4000 } else { 0 }, 4, high, low, decimals];
             let raw: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
             let sign = if negative { "-" } else { "" };
-            prop_assert_eq!(numeric(&raw), Some(format!("{sign}{whole}.{places:04}")));
+            prop_assert_eq!(numeric(&raw), Some(format!("{sign}{whole}.{decimals:04}")));
         }
 
         #[test]

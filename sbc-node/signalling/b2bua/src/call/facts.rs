@@ -16,7 +16,7 @@ use crate::contract::{
 };
 use crate::media::Side;
 use crate::passport::Signature;
-use crate::queues::{Address, ContextHeader, QueueOutcome, QueueVisit};
+use crate::queues::{Address, ContextHeader, QueueEntry, QueueOutcome};
 use crate::redact;
 use crate::script::Vars;
 use crate::sip::{UriRef, reason_phrase};
@@ -212,29 +212,29 @@ impl Facts {
     }
 
     /// The call has come to a queue or a park slot. An earlier one has sent it here.
-    pub(crate) fn queued(&mut self, mut visit: QueueVisit) {
+    pub(crate) fn queued(&mut self, mut entry: QueueEntry) {
         if let Some(earlier) = self.billing.queue.take() {
-            visit.turned_away = earlier.turned_away;
+            entry.turned_away = earlier.turned_away;
             // The outcome of a queue that could not answer the call is open.
             if earlier.outcome != QueueOutcome::Other {
-                visit.turned_away.push((earlier.queue, earlier.outcome));
+                entry.turned_away.push((earlier.queue, earlier.outcome));
             }
         }
-        self.billing.queue = Some(Box::new(visit));
+        self.billing.queue = Some(Box::new(entry));
     }
 
     /// The wait ends in this way, or will if the party that is called answers.
     pub(crate) fn queue_result(&mut self, agent: Option<Address>, outcome: QueueOutcome) {
-        if let Some(visit) = &mut self.billing.queue {
-            visit.agent = agent;
-            visit.outcome = outcome;
+        if let Some(entry) = &mut self.billing.queue {
+            entry.agent = agent;
+            entry.outcome = outcome;
         }
     }
 
     /// The caller of an offer brings these headers. They stay for the agent's transfers.
     pub(crate) fn context_brought(&mut self, context: &[ContextHeader]) {
-        if let Some(visit) = &mut self.billing.queue {
-            visit.context = context.to_vec();
+        if let Some(entry) = &mut self.billing.queue {
+            entry.context = context.to_vec();
         }
     }
 

@@ -65,10 +65,9 @@ impl Peer {
             | u32::from(self.record_aware) << 3
             | u32::from(self.from_change) << 4
             | (self.preconditions as u32) << 5
-            | self
-                .early_media
-                .map_or(0, |way| 4 | u32::from(way.sends()) << 1 | u32::from(way.receives()))
-                << 16
+            | self.early_media.map_or(0, |direction| {
+                4 | u32::from(direction.sends()) << 1 | u32::from(direction.receives())
+            }) << 16
     }
 
     pub(crate) fn from_bits(allow: u32, bits: u32) -> Self {

@@ -1,7 +1,7 @@
 //! A leg whose peer has two `m=` lines in the opposite order to the call.
 //!
-//! The streams of both legs are paired by their place. Both sides of a pickup or of an attended transfer
-//! bring their own place for the audio. So the lines of one leg are swapped in every SDP that enters or leaves.
+//! The streams of both legs are paired by their position. Both sides of a pickup or of an attended transfer
+//! bring their own position for the audio. So the lines of one leg are swapped in every SDP that enters or leaves.
 
 use std::ops::Range;
 
@@ -10,20 +10,20 @@ use bytes::Bytes;
 use crate::sip::{Limits, Message, parse};
 
 /// `message` with the two media sections of its SDP swapped; `None` if it lacks them.
-pub(crate) fn swap_in_message(message: &Message, places: [u8; 2]) -> Option<Message> {
+pub(crate) fn swap_in_message(message: &Message, positions: [u8; 2]) -> Option<Message> {
     if !matches!(message.cseq().ok()?.method, "INVITE" | "ACK" | "UPDATE" | "PRACK") {
         return None;
     }
     let head = message.as_bytes().strip_suffix(message.body())?;
-    let body = swap_sections(message.body(), places)?;
+    let body = swap_sections(message.body(), positions)?;
     parse([head, &body].concat().into(), &Limits::NONE).ok()
 }
 
 /// Swaps two media sections of the first SDP in `body`. The length stays, and so do other body parts.
-pub(crate) fn swap_sections(body: &[u8], places: [u8; 2]) -> Option<Bytes> {
+pub(crate) fn swap_sections(body: &[u8], positions: [u8; 2]) -> Option<Bytes> {
     let sections = sections(body);
-    let first = sections.get(usize::from(places[0].min(places[1])))?;
-    let second = sections.get(usize::from(places[0].max(places[1])))?;
+    let first = sections.get(usize::from(positions[0].min(positions[1])))?;
+    let second = sections.get(usize::from(positions[0].max(positions[1])))?;
     let parts = [
         body.get(..first.start)?,
         body.get(second.clone())?,
@@ -36,11 +36,11 @@ pub(crate) fn swap_sections(body: &[u8], places: [u8; 2]) -> Option<Bytes> {
 
 /// An SDP after these swaps.
 pub(crate) fn reordered(sdp: &Bytes, swaps: &[[u8; 2]]) -> Bytes {
-    swaps.iter().fold(sdp.clone(), |sdp, places| swap_sections(&sdp, *places).unwrap_or(sdp))
+    swaps.iter().fold(sdp.clone(), |sdp, positions| swap_sections(&sdp, *positions).unwrap_or(sdp))
 }
 
-/// The place of line `at` after a swap.
-pub(crate) fn swapped_place(at: u8, [one, other]: [u8; 2]) -> u8 {
+/// The position of line `at` after a swap.
+pub(crate) fn swapped_position(at: u8, [one, other]: [u8; 2]) -> u8 {
     if at == one {
         other
     } else if at == other {

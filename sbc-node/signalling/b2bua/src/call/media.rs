@@ -84,8 +84,8 @@ pub(crate) struct CallBandwidth {
 pub(crate) struct MsrpState {
     /// For the first SDP that sides A and B get.
     pub(crate) session_ids: [Option<String>; 2],
-    /// The last orders for the relay.
-    pub(crate) orders: Vec<crate::media::MsrpStream>,
+    /// The last settings for the relay.
+    pub(crate) settings: Vec<crate::media::MsrpStream>,
 }
 
 /// The state of direct media: see `offer_answer/direct.rs`.
@@ -97,9 +97,9 @@ pub(crate) struct DirectState {
     pub(crate) changes: u8,
 }
 
-/// The facts that the relay's orders follow from, besides the services of the call.
+/// The facts that the relay's settings follow from, besides the services of the call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OrderBasis {
+pub(crate) struct SettingsBasis {
     /// Of the negotiations of both legs.
     pub(crate) revisions: [u32; 2],
     /// The call has services or a recording, or a transfer is under way. These change at any event.
@@ -172,7 +172,7 @@ pub(crate) struct StreamSide {
     pub(crate) takes_key_frame_requests: bool,
     /// The relay continues the RTP source of another call or node for the side.
     pub(crate) continues_source: bool,
-    /// The relay has had the endpoint's formats, or another order that concerns its RTP.
+    /// The relay has had the endpoint's formats, or another setting that concerns its RTP.
     pub(crate) was_read: bool,
     /// The relay's processing of the side's audio; `None` until the relay needs it.
     pub(crate) processing: Option<Box<Processing>>,

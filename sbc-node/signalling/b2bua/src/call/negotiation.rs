@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 
-use super::line_order::{reordered, swapped_place};
+use super::line_order::{reordered, swapped_position};
 use crate::contract::{KnownFormat, ReplicatedLeg, SdpHistory};
 use crate::media::{MAX_STREAMS, StreamKind};
 use crate::routing::TrunkConfig;
@@ -199,15 +199,15 @@ impl Negotiation {
     }
 
     /// From now on, the peer has these two `m=` lines in the opposite order: see `line_order.rs`.
-    pub(crate) fn swap_lines(&mut self, places: [u8; 2]) {
-        self.history.swapped_lines = Some(places);
+    pub(crate) fn swap_lines(&mut self, positions: [u8; 2]) {
+        self.history.swapped_lines = Some(positions);
     }
 
-    /// Gives the peer's line at place `from` the place `to` in the call. Returns the swaps that lead to the
-    /// new order, for everything else that the call keeps by place.
+    /// Gives the peer's line at position `from` the position `to` in the call. Returns the swaps that lead to the
+    /// new order, for everything else that the call keeps by position.
     pub(crate) fn move_line(&mut self, from: u8, to: u8) -> Vec<[u8; 2]> {
         let former = self.history.swapped_lines;
-        let on_wire = former.map_or(from, |places| swapped_place(from, places));
+        let on_wire = former.map_or(from, |positions| swapped_position(from, positions));
         self.history.swapped_lines = (on_wire != to).then_some([on_wire, to]);
         let swaps: Vec<[u8; 2]> = former.into_iter().chain(self.history.swapped_lines).collect();
         let mut texts = vec![self.sent.as_mut(), self.trial.as_deref_mut()];
@@ -227,7 +227,8 @@ impl Negotiation {
             *text = reordered(text, &swaps);
         }
         for known in &mut self.history.formats {
-            known.stream = swaps.iter().fold(known.stream, |at, places| swapped_place(at, *places));
+            known.stream =
+                swaps.iter().fold(known.stream, |at, positions| swapped_position(at, *positions));
         }
         swaps
     }

@@ -154,7 +154,7 @@ pub(crate) enum FileState {
 pub(crate) struct Recorder {
     pub(crate) name: Arc<str>,
     /// The index that selects the recorder's two copy streams in the relay.
-    pub(crate) place: u8,
+    pub(crate) copy_slot: u8,
     /// The peers that have failed in this round.
     pub(crate) tried: SmallVec<[(TrunkId, usize); 2]>,
     /// Further addresses of the peer that was tried last, the best last.

@@ -119,7 +119,7 @@ impl Redirections {
     /// Drops the further targets that the script has chosen.
     pub(crate) fn drop_reroutes(&mut self) {
         self.left.retain(|next| match next {
-            Redirection::Contact(contact) => contact.way != Initiation::Reroute,
+            Redirection::Contact(contact) => contact.initiation != Initiation::Reroute,
             Redirection::Plan(_) => true,
         });
     }
@@ -171,7 +171,7 @@ pub(crate) struct Contact {
     pub(crate) uri: Box<str>,
     /// The trunk that supplied the contact.
     pub(crate) from: Arc<Trunk>,
-    pub(crate) way: Initiation,
+    pub(crate) initiation: Initiation,
     /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
     pub(crate) fallback_of: Option<UserId>,
     /// See [`Redirections::rerouted_to`].
@@ -185,7 +185,7 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new(
-        way: Initiation,
+        initiation: Initiation,
         uri: Box<str>,
         from: Arc<Trunk>,
         forwarder: Option<Owner>,
@@ -193,7 +193,7 @@ impl Contact {
         Contact {
             uri,
             from,
-            way,
+            initiation,
             fallback_of: None,
             rerouted_to: None,
             member: None,

@@ -257,8 +257,8 @@ pub(crate) struct Setup {
     pub(crate) replaced: Option<Replaced>,
     /// The call was requested by REFER, so no response is sent.
     pub(crate) referred: Option<Referred>,
-    /// A bot calls for the owner of another call (`setup/briefing.rs`).
-    pub(crate) is_briefing: bool,
+    /// A bot calls for the owner of another call (`setup/consultation.rs`).
+    pub(crate) is_consultation: bool,
     /// Set if that call is the second one of a bridged `<Dial>`.
     pub(crate) bridged_dial: Option<Box<BridgedDial>>,
     /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
@@ -387,7 +387,7 @@ impl Setup {
             own_dialog: None,
             replaced: None,
             referred: None,
-            is_briefing: false,
+            is_consultation: false,
             bridged_dial: None,
             stay: None,
             early_writes: 0,

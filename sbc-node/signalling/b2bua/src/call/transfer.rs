@@ -13,7 +13,7 @@ use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::Flow;
-use crate::queues::QueueVisit;
+use crate::queues::QueueEntry;
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
@@ -84,7 +84,7 @@ pub struct Claim {
     pub(crate) by: FarCall,
     /// Our tag in the transferor's dialog of the consultation call.
     pub(crate) tag: Box<str>,
-    /// The place of the transferee's audio stream.
+    /// The position of the transferee's audio stream.
     pub(crate) audio: Option<usize>,
 }
 
@@ -200,7 +200,7 @@ pub struct Begin {
     /// The leg that will be connected to the target.
     pub(crate) leg: Leg,
     pub(crate) owner: Owner,
-    pub(crate) way: Initiation,
+    pub(crate) initiation: Initiation,
     /// The INVITE that the transferring side would have sent.
     pub(crate) invite: Message,
     pub(crate) transferor: Option<Diverted>,
@@ -216,7 +216,7 @@ pub(crate) enum TargetKind {
     /// Any party, by its routes and settings.
     Dialled,
     /// An agent of a queue, or the user who has parked the call.
-    Member(Member, Box<QueueVisit>),
+    Member(Member, Box<QueueEntry>),
     /// Nobody is called, because a phone has dialled the slot of the parked call, or takes a held one.
     Picker,
 }

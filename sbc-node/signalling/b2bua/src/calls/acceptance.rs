@@ -19,7 +19,7 @@ use crate::view::CallView;
 const NOT_ACCEPTED: &str = "Not Accepted";
 
 /// The digit that a service demands of the party on leg `b`, which has answered; `None` if it is connected at once.
-pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Confirmation> {
+pub(super) fn query_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Confirmation> {
     let found =
         service::find(cx, |service| service.confirmation(cx, ServedCall(call), ServedLeg(b)));
     found.map(|(_, confirmation)| confirmation)
@@ -27,12 +27,12 @@ pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<C
 
 impl Call {
     /// Asks the agent whose 2xx is held back.
-    pub(super) fn ask_to_accept(&mut self, cx: &mut Cx<'_>, question: Confirmation) {
+    pub(super) fn ask_to_accept(&mut self, cx: &mut Cx<'_>, query: Confirmation) {
         self.acknowledge_target(cx);
         // The relay learns the formats of a plain call only now.
         self.media.services_expected();
         self.process_media(cx);
-        let Confirmation { sound, timeout, .. } = question;
+        let Confirmation { sound, timeout, .. } = query;
         // A mobile network may connect the audio late, so the sound is repeated.
         let prompts = [
             Prompt::Gather { sound: None, count: 1, end_key: None, timeout },

@@ -53,7 +53,7 @@ impl CallTable {
         if is_here || self.has_ended(record.id) {
             return;
         }
-        if cx.env.wiretap.traces(record.id) {
+        if cx.env.tracer.traces(record.id) {
             cx.event(Event::TakenOver(record.id));
         }
         record.convert_times(cx.env.clock.offset_ms);
@@ -103,7 +103,7 @@ impl CallTable {
             let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
             let query = RouteQuery { emergency, ..query };
             let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
-            let target = &found.places.first()?.leg.trunk;
+            let target = &found.targets.first()?.leg.trunk;
             let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
             // An earlier release does not say which of several trunks of phones has the forwarder's routes.
             let trunks = cx.env.config.registrar.as_ref().map_or(0, |config| config.trunks.len());
@@ -112,7 +112,7 @@ impl CallTable {
             }
             // `None` if a retransmission of the INVITE came first and has become a new call.
             let server = cx.env.txn.adopt_server(cx.now, server)?;
-            let ways: Vec<_> = found.places.iter().map(|p| (p.branch, p.by_tcp)).collect();
+            let branches: Vec<_> = found.targets.iter().map(|p| (p.branch, p.by_tcp)).collect();
             let key = self.insert(cx, record.id, |cx, key| {
                 let mut setup = restored_setup(cx, key, record, early, (server, plan), &found);
                 setup.search.redirections =
@@ -124,9 +124,9 @@ impl CallTable {
                 restored_early_call(cx, key, record, early, written, setup, found)
             })?;
             cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
-            Some((key, ways))
+            Some((key, branches))
         });
-        let Some((key, ways)) = adopted else {
+        let Some((key, branches)) = adopted else {
             cx.env.stats.adopt_failed += 1;
             return;
         };
@@ -148,7 +148,7 @@ impl CallTable {
             let mode = AdoptMode::Address;
             let moved = call.media.reopen(cx, record, mode, &call.a, &call.phase, &call.facts);
             call.choose_dialogs(cx);
-            for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
+            for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(branches) {
                 if let Some(mut dialer) = call.dialer() {
                     dialer.resume_attempt(cx, number, attempt, branch, by_tcp);
                 }

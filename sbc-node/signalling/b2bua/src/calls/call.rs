@@ -169,8 +169,8 @@ impl Call {
     /// The user agent on the leg of a side; leg B exists only after a fork has won.
     pub(super) fn agent(&mut self, side: Side) -> Option<UserAgent<'_>> {
         let hint = self.hint;
-        let place = (self.key, side);
-        Some(UserAgent::of_call(self.leg_mut(side)?, hint, place))
+        let call_side = (self.key, side);
+        Some(UserAgent::of_call(self.leg_mut(side)?, hint, call_side))
     }
 
     pub(super) fn leg_mut(&mut self, side: Side) -> Option<&mut Leg> {

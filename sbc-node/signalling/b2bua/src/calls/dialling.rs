@@ -27,7 +27,7 @@ use crate::service::{self, Consultation, Rejection};
 use crate::setup::answered::{LOST, is_answer_in};
 use crate::setup::attempt::offer;
 use crate::setup::dial::first_call;
-use crate::setup::invite::{self, Briefing, NewCall, Treatment};
+use crate::setup::invite::{self, ConsultingCall, NewCall, Treatment};
 use crate::setup::redirect_server;
 use crate::sip::Message;
 use crate::view::CallViews;
@@ -40,13 +40,13 @@ impl CallTable {
         if self.answered_elsewhere.has(cx.now, &request.message) {
             return cx.env.txn.forget(request.server);
         }
-        let briefing = match self.consultation_of(cx, &request) {
-            Ok(briefing) => briefing,
+        let consulting_call = match self.consultation_of(cx, &request) {
+            Ok(consulting_call) => consulting_call,
             Err(Rejection(status, reason)) => {
                 return refuse_call(cx, &request.incoming(), &Refuse::new(status, reason));
             }
         };
-        if let Some(new) = Candidate::received(cx, request, briefing, self) {
+        if let Some(new) = Candidate::received(cx, request, consulting_call, self) {
             self.begin(cx, new);
         }
     }
@@ -56,19 +56,23 @@ impl CallTable {
         &mut self,
         cx: &mut Cx<'_>,
         request: &InboundRequest,
-    ) -> Result<Option<Box<Briefing>>, Rejection> {
+    ) -> Result<Option<Box<ConsultingCall>>, Rejection> {
         // Such a call is made at the cost of another call's owner, so no peer outside the process may make one.
         if request.flow.local != INTERNAL {
             return Ok(None);
         }
         let found = service::find(cx, |service| service.consultation(cx, &request.message));
         let Some((_, consultation)) = found else { return Ok(None) };
-        let briefing = self.briefing(cx, &consultation?).ok_or(Rejection(403, ""))?;
-        Ok(Some(briefing))
+        let consulting_call = self.consulting_call(cx, &consultation?).ok_or(Rejection(403, ""))?;
+        Ok(Some(consulting_call))
     }
 
     /// The terms of a consultation call, if the other call is up and the consulting party may transfer it.
-    fn briefing(&mut self, cx: &mut Cx<'_>, consultation: &Consultation) -> Option<Box<Briefing>> {
+    fn consulting_call(
+        &mut self,
+        cx: &mut Cx<'_>,
+        consultation: &Consultation,
+    ) -> Option<Box<ConsultingCall>> {
         let Consultation { call: key, side, presents_caller } = *consultation;
         let found = self.with(cx, key, |call, cx| {
             call.phase.up()?;
@@ -76,12 +80,14 @@ impl CallTable {
             let dial = if presents_caller { Some(bridge.bridged_dial(cx, side)?) } else { None };
             Some((bridge.referrer(cx, side)?, dial))
         });
-        let ((owner, way), dial) = found.flatten()?;
+        let ((owner, initiation), dial) = found.flatten()?;
         // The party on that side must itself be inside the process, and its trunk must allow transfers.
-        if way != Initiation::BotTransfer || owner.trunk.config.transfers == Transfers::Refuse {
+        if initiation != Initiation::BotTransfer
+            || owner.trunk.config.transfers == Transfers::Refuse
+        {
             return None;
         }
-        Some(Box::new(Briefing { of: key.id, owner, dial }))
+        Some(Box::new(ConsultingCall { of: key.id, owner, dial }))
     }
 
     /// Calls the phones of a user. Once one is answered, the other party is called.
@@ -183,7 +189,7 @@ impl CallTable {
 
     /// Makes the call of an accepted INVITE, and begins its service.
     pub(super) fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
-        let dials = matches!(new.service, Treatment::Dial | Treatment::Brief(_));
+        let dials = matches!(new.service, Treatment::Dial | Treatment::Consultation(_));
         let confirms = matches!(new.service, Treatment::Confirm);
         let replaced = if dials { self.find_replaced(cx, &mut new) } else { Ok(()) };
         if let Some(redirect) = new.accepted.redirect() {
@@ -235,15 +241,15 @@ impl CallTable {
 /// Leg `b` has answered. The 2xx for the caller waits for a transferee, the recording and the commit.
 pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Box<Leg>, answered: Answered) {
     let key = call.key();
-    let question = acceptance::question_for(cx, call.view(), &b);
+    let query = acceptance::query_for(cx, call.view(), &b);
     let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
-    if let Some(question) = question {
+    if let Some(query) = query {
         cx.env
             .transfers
             .extend(setup.referred.as_ref().map(|it| Step::AgentAnswered { by: it.by }));
         call.facts.answered(cx.unix_ms());
-        setup.hold(b, answered, Awaited::Acceptance(question.key));
-        call.ask_to_accept(cx, question);
+        setup.hold(b, answered, Awaited::Acceptance(query.key));
+        call.ask_to_accept(cx, query);
     } else if let Some(referred) = &setup.referred {
         cx.env.transfers.push_back(Step::Answered { by: referred.by, call: key });
         call.facts.answered(cx.unix_ms());
@@ -376,14 +382,14 @@ impl Call {
             let rack = (rseq, message.cseq().ok()?.number);
             self.bridge().send_prack(cx, provisional.fork, rack, None, None);
         }
-        let is_news = provisional.is_news;
+        let is_new = provisional.is_new;
         let revision = self.a.sdp.revision();
         let mut responder = self.responder()?;
         responder.relay(cx, provisional, message);
         if message.status() == Some(180) {
             responder.ring_back(cx);
         }
-        if is_news || self.a.sdp.revision() != revision {
+        if is_new || self.a.sdp.revision() != revision {
             self.replica.outdate();
         }
         Some(())

@@ -70,7 +70,7 @@ impl CallTable {
         let refers = pending.request.method() == Some(&Method::Refer);
         let referral = refers.then(|| Referral::of(self, cx, server, &pending.request));
         if let Some(referral) = &referral
-            && self.get(dialog.call).is_some_and(|call| referral.leaves_place(call))
+            && self.get(dialog.call).is_some_and(|call| referral.leaves_position(call))
         {
             self.withdraw_offer(cx, dialog.call);
         }
@@ -284,8 +284,8 @@ impl CallTable {
                 services.end_gather(cx, call.key.id, side, GatherEnd::Timeout);
             }),
             CallTimer::HeldBye => {
-                let order = call.with_services(|services, _| services.release_bye(cx));
-                call.obey(cx, order);
+                let command = call.with_services(|services, _| services.release_bye(cx));
+                call.obey(cx, command);
             }
             CallTimer::Recording => call.recordings.timer_ran_out(),
             CallTimer::Subscription => {}
@@ -495,7 +495,7 @@ impl CallTable {
                 }
             }
             Command::Drain(on) => cx.env.node.is_draining = *on,
-            Command::Trace { call, on } => cx.env.wiretap.watch(*call, *on),
+            Command::Trace { call, on } => cx.env.tracer.watch(*call, *on),
         }
     }
 

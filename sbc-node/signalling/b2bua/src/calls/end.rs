@@ -16,7 +16,7 @@ use crate::message::reason::EndHeaders;
 use crate::recording::Scope;
 use crate::service;
 use crate::sip::{HeaderName, Lines, Message};
-use crate::view::Order;
+use crate::view::FeatureCommand;
 
 impl Call {
     /// Ends a call by our own decision. The side `gone` needs no BYE.
@@ -29,7 +29,7 @@ impl Call {
     ) {
         // A side whose BYE waits for DTMF has hung up first.
         let held = self.media.release_bye(cx);
-        if let Some(Order::HangUp { side, bye, at_ms }) = held {
+        if let Some(FeatureCommand::HangUp { side, bye, at_ms }) = held {
             self.facts.hung_up(at_ms);
             return self.end_by_peer(cx, side, &bye);
         }
@@ -220,11 +220,11 @@ impl Call {
             // The phone that rings needs the reason, for example "answered elsewhere" (RFC 3326).
             let why = |cx: &Cx<'_>, leg: &Leg| match (headers.request, cx.listener(&leg.hop)) {
                 (Some(request), Some(listener)) => {
-                    let way = Crossing::new(from, &leg.trunk.config, &listener.advertise_host);
+                    let crossing = Crossing::new(from, &leg.trunk.config, &listener.advertise_host);
                     let is_apart = tenancy::are_apart(cx, caller, leg.user.as_ref());
                     hide::cancel_headers(
                         request,
-                        &Crossing { private, is_apart, screened_as, ..way },
+                        &Crossing { private, is_apart, screened_as, ..crossing },
                     )
                 }
                 (_, _) => headers.reason.map(Lines::reason).unwrap_or_default(),

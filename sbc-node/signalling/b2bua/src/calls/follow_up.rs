@@ -1,5 +1,5 @@
 //! The steps after each event of a call: its features catch up with it, and it carries out their
-//! orders.
+//! commands.
 //!
 //! No operation reports its changes to a feature, so none can forget to.
 
@@ -20,7 +20,7 @@ use crate::message::reason::{EndHeaders, cause};
 use crate::recording::UNAVAILABLE;
 use crate::served::blf;
 use crate::sip::{Method, dtmf_relay};
-use crate::view::Order;
+use crate::view::FeatureCommand;
 
 /// The Reason with which a call ends without its required recording.
 const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
@@ -79,8 +79,8 @@ impl Call {
             self.process_media(cx);
         }
         if self.media.all_services().is_some_and(|services| services.has_work()) {
-            let orders = self.with_services(|services, call| services.update(cx, call));
-            self.obey(cx, orders);
+            let commands = self.with_services(|services, call| services.update(cx, call));
+            self.obey(cx, commands);
         }
         self.bridge().follow_transfer(cx);
         let was_direct = self.media.is_direct();
@@ -89,7 +89,7 @@ impl Call {
             self.process_media(cx);
         }
         self.media.gate_early_media(cx, &self.a, &self.phase);
-        self.media.order_msrp(cx, &self.a, &self.phase);
+        self.media.configure_msrp(cx, &self.a, &self.phase);
         self.media.count_bandwidth(&self.a, &self.phase);
         self.follow_silence(cx);
         self.follow_media_wait(cx);
@@ -110,8 +110,8 @@ impl Call {
     }
 
     fn update_recording(&mut self, cx: &mut Cx<'_>) {
-        let orders = self.with_recording(|recording, call| recording.update(cx, call));
-        self.obey(cx, orders);
+        let commands = self.with_recording(|recording, call| recording.update(cx, call));
+        self.obey(cx, commands);
     }
 
     /// Writes a call without a final response, if that is configured.
@@ -133,11 +133,12 @@ impl Call {
                 self.bridge().cancel_reinvite(cx, number, None);
             }
             for side in Side::BOTH {
-                let place = (self.key(), side);
+                let call_side = (self.key(), side);
                 let is_ending = matches!(self.phase, Phase::Ending(_));
                 let is_due = |leg: &Leg| leg.recovery.search_at.is_some_and(|at| at <= cx.now);
                 let searches = self.view().leg(side).is_some_and(is_due);
-                let flow = self.leg_mut(side).and_then(|leg| leg.search_flow(cx, place, is_ending));
+                let flow =
+                    self.leg_mut(side).and_then(|leg| leg.search_flow(cx, call_side, is_ending));
                 self.bridge().rebind(cx, side, |_| flow);
                 // Without a connection of the peer's, a BYE that waits goes to its Contact.
                 if searches && self.view().leg(side).is_some_and(Leg::is_reachable) {
@@ -201,17 +202,21 @@ impl Call {
         }
     }
 
-    /// Carries out orders in turn, until one of them ends the call.
-    pub(super) fn obey(&mut self, cx: &mut Cx<'_>, orders: impl IntoIterator<Item = Order>) {
-        for order in orders {
-            match order {
+    /// Carries out commands in turn, until one of them ends the call.
+    pub(super) fn obey(
+        &mut self,
+        cx: &mut Cx<'_>,
+        commands: impl IntoIterator<Item = FeatureCommand>,
+    ) {
+        for command in commands {
+            match command {
                 _ if matches!(self.phase, Phase::Ending(_)) => return,
-                Order::Tap(taps) => {
+                FeatureCommand::Tap(taps) => {
                     self.media.taps_changed(taps);
-                    // A file must begin even if the next order ends the call.
+                    // A file must begin even if the next command ends the call.
                     self.process_media(cx);
                 }
-                Order::Indicate(state) => {
+                FeatureCommand::Indicate(state) => {
                     self.media.indication_changed(Some(state));
                     for side in Side::BOTH {
                         let is_free = self.phase.up().is_some()
@@ -227,30 +232,30 @@ impl Call {
                         }
                     }
                 }
-                Order::ReleaseAnswer => {
+                FeatureCommand::ReleaseAnswer => {
                     let Some(setup) = self.phase.setup_mut() else { continue };
                     let Some(held) = setup.release(Awaited::Recorder) else { continue };
                     self.recordings.note_replicated();
                     self.commit(cx, held.b, held.answered);
                 }
-                Order::EndUnrecorded if self.phase.up().is_some() => {
+                FeatureCommand::EndUnrecorded if self.phase.up().is_some() => {
                     self.end(cx, EndedBy::Sbc(EndCause::RecordingLost), None, Some(UNRECORDED));
                 }
-                Order::EndUnrecorded => {
+                FeatureCommand::EndUnrecorded => {
                     self.abandon(cx, EndHeaders::reason(UNRECORDED));
                     let retry = Some(cx.env.config.calls.retry_after_s);
                     let by = EndedBy::Sbc(EndCause::NotRecorded);
                     self.fail(cx, 503, UNAVAILABLE, None, retry, by);
                 }
-                Order::Replicate => self.replica.outdate(),
-                Order::Commit => {
+                FeatureCommand::Replicate => self.replica.outdate(),
+                FeatureCommand::Commit => {
                     let store = commit::write_before_invite(&mut self.bridge(), cx);
                     self.recordings.commit_begun(store);
                     if store.is_none() {
                         self.update_recording(cx);
                     }
                 }
-                Order::SendInfo { to, digit } => {
+                FeatureCommand::SendInfo { to, digit } => {
                     let fork = if self.phase.up().is_some() { 0 } else { self.media.fork() };
                     let info = Request::own(to, Method::Info, ExchangeKind::Plain);
                     let info = Request { fork, ..info };
@@ -261,8 +266,8 @@ impl Call {
                     }
                 }
 
-                Order::Refuse => self.announced(cx),
-                Order::HangUp { side, bye, at_ms } => {
+                FeatureCommand::Refuse => self.announced(cx),
+                FeatureCommand::HangUp { side, bye, at_ms } => {
                     self.facts.hung_up(at_ms);
                     self.end_by_peer(cx, side, &bye);
                 }

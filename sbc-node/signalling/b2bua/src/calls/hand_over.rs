@@ -69,7 +69,7 @@ impl CallTable {
         true
     }
 
-    /// Follows an address group to its new place.
+    /// Follows an address group to its new location.
     pub(crate) fn group_changed(&mut self, cx: &mut Cx<'_>, group: u32, change: &GroupChange) {
         match change {
             GroupChange::Held => {

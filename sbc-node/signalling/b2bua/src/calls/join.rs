@@ -12,7 +12,7 @@
 //! first one, and the requests of Z follow it there (`contract/moved_dialogs.rs`). It takes over the
 //! billing of the consultation call at the moment at which both calls end.
 //!
-//! If Z is a queue or a slot, Y gets the place of X. Some phones send their REFER to Z (RFC 5589 §7.2), and
+//! If Z is a queue or a slot, Y gets the position of X. Some phones send their REFER to Z (RFC 5589 §7.2), and
 //! the legs then change sides, because a waiting room is always side B.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::call::Call;
 use super::transfer::{HandedOver, Moving};
-use super::{CallTable, visit};
+use super::{CallTable, queue_entry};
 use crate::call::{
     CallKey, Claim, Established, Facts, FarCall, FormerSession, JoinOffer, Leg, Phase, Revision,
     Taker, Transfer, TransferTarget, reordered, slot,
@@ -36,7 +36,7 @@ use crate::ids::ShardHint;
 use crate::inbound::permission;
 use crate::media::Side;
 use crate::message::wire;
-use crate::offer_answer::transfer::{audio_place, match_sessions};
+use crate::offer_answer::transfer::{audio_position, match_sessions};
 use crate::queues::QueueOutcome;
 use crate::routing::RecordPolicy;
 use crate::sip::{MAX_FORWARDS, Method};
@@ -126,8 +126,8 @@ impl CallTable {
             return release(cx, by, target);
         };
         let ended_ms = target.ended_ms;
-        let context = self.get(by).map(visit::context_of_transferee).unwrap_or_default();
-        let of_wait = self.with(cx, by, |call, _| call.leave_place()).flatten();
+        let context = self.get(by).map(queue_entry::context_of_transferee).unwrap_or_default();
+        let of_wait = self.with(cx, by, |call, _| call.leave_position()).flatten();
         let is_to_room = of_wait.is_some();
         let handed = self.with(cx, by, |call, cx| call.hand_over(cx, Some(ended_ms), !is_to_room));
         let Some(HandedOver { mut moving, recording, record }) = handed.flatten() else {
@@ -193,7 +193,7 @@ impl Call {
         if self.phase.up().is_none() || self.view().is_in_transfer() {
             return Err(491);
         }
-        let audio = self.view().leg(side.other()).and_then(|leg| audio_place(&leg.sdp));
+        let audio = self.view().leg(side.other()).and_then(|leg| audio_position(&leg.sdp));
         // Without the relay each peer gets the SDP of the other, in the order of its lines.
         let can_pair = audio == claim.audio || cx.env.config.calls.anchor_media;
         if audio.is_none() || claim.audio.is_none() || !can_pair {
@@ -216,7 +216,7 @@ impl Call {
         let recording = self.recordings.live().map(|recording| recording.policy.clone());
         // Nobody pays for calling a target that has made the consultation call itself.
         let (dialled, billing) = if side == Side::B {
-            self.leave_place().unwrap_or_else(|| self.continued())
+            self.leave_position().unwrap_or_else(|| self.continued())
         } else {
             (wire::uri_of(&self.a.dialog.remote).into(), Billing::default())
         };
@@ -245,11 +245,11 @@ impl Call {
         (self.facts.dialled().into(), billing)
     }
 
-    /// Like [`Call::continued`], with the caller's place in its queue or slot. `None` unless it waits, and
+    /// Like [`Call::continued`], with the caller's position in its queue or slot. `None` unless it waits, and
     /// is the transferor.
-    fn leave_place(&mut self) -> Option<(Box<str>, Billing)> {
+    fn leave_position(&mut self) -> Option<(Box<str>, Billing)> {
         self.phase.transfer().filter(|transfer| transfer.by == Side::A)?;
-        let queue = Some(visit::of_successor(self.view())?);
+        let queue = Some(queue_entry::of_successor(self.view())?);
         self.facts.queue_result(None, QueueOutcome::Transferred);
         let (dialled, billing) = self.continued();
         Some((dialled, Billing { queue, ..billing }))
@@ -288,16 +288,16 @@ impl Call {
     }
 }
 
-/// Gives the audio of two legs the same place, by which the relay pairs their streams. Both have the lower
+/// Gives the audio of two legs the same position, by which the relay pairs their streams. Both have the lower
 /// one.
 fn pair_audio(legs: [&mut Moving; 2]) {
-    let place = |moving: &Moving| u8::try_from(audio_place(&moving.leg.sdp)?).ok();
-    let Some(to) = legs.iter().filter_map(|moving| place(moving)).min() else { return };
+    let position = |moving: &Moving| u8::try_from(audio_position(&moving.leg.sdp)?).ok();
+    let Some(to) = legs.iter().filter_map(|moving| position(moving)).min() else { return };
     for moving in legs {
-        let Some(from) = place(moving).filter(|from| *from != to) else { continue };
+        let Some(from) = position(moving).filter(|from| *from != to) else { continue };
         let swaps = moving.leg.sdp.move_line(from, to);
         moving.ours = moving.ours.as_ref().map(|ours| reordered(ours, &swaps));
-        for [one, other] in swaps.into_iter().map(|places| places.map(usize::from)) {
+        for [one, other] in swaps.into_iter().map(|positions| positions.map(usize::from)) {
             if moving.streams.len() <= one.max(other) {
                 moving.streams.resize_with(one.max(other) + 1, ReplicatedStreamSide::default);
             }

@@ -20,13 +20,13 @@ mod join;
 mod outbound;
 mod pickup;
 
+mod queue_entry;
 mod reports;
 mod roaming;
 mod service_context;
 mod services;
 mod silence;
 mod transfer;
-mod visit;
 mod waiting_room;
 
 use std::collections::VecDeque;

@@ -39,9 +39,9 @@ impl CallTable {
                 MediaReport::KeyFrameNeeded { side } => call.bridge().ask_for_key_frame(cx, side),
                 MediaReport::Played { .. } if call.media.all_services().is_none() => {}
                 MediaReport::Played { side, began_ms } => {
-                    let order = call
+                    let command = call
                         .with_services(|services, call| services.played(cx, call, side, began_ms));
-                    call.obey(cx, order);
+                    call.obey(cx, command);
                 }
                 MediaReport::BadPayload { side, codec } => {
                     raise(cx, key.id, side, AudioEventKind::BadPayload(codec));

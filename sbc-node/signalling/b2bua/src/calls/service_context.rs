@@ -93,7 +93,7 @@ impl ServiceContext for Cx<'_> {
     }
 
     fn can_dial(&self) -> bool {
-        callback::way_to_agents(self).is_some()
+        callback::trunk_to_agents(self).is_some()
     }
 
     fn may_dial(&mut self, owner: &UserId, to: &str) -> bool {

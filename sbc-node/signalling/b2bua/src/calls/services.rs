@@ -4,7 +4,7 @@ use super::CallTable;
 use super::call::Call;
 use crate::call::{CallKey, Member, TargetKind};
 use crate::call_id::CallId;
-use crate::contract::{CdrBot, ComponentOrder, EndedBy, Obstacle};
+use crate::contract::{CdrBot, ComponentCommand, EndedBy, Obstacle};
 use crate::env::{Cx, ServiceId, new_call_id};
 use crate::media::Side;
 use crate::served;
@@ -15,21 +15,21 @@ use crate::user_id::UserId;
 
 impl CallTable {
     /// Passes the command of a component to its service, and carries out the result.
-    pub fn component_order(&mut self, cx: &mut Cx<'_>, order: ComponentOrder) {
+    pub fn component_command(&mut self, cx: &mut Cx<'_>, command: ComponentCommand) {
         // Any component may watch a dialog, also one without a service.
-        if let ComponentOrder::WatchDialog(tag) = order {
+        if let ComponentCommand::WatchDialog(tag) = command {
             return cx.env.watch_dialog(tag);
         }
         let find = |id: CallId| self.find(id).map(ServedCall);
-        let taken = service::find_mut(cx, |service, cx| service.take_command(cx, &find, &order));
+        let taken = service::find_mut(cx, |service, cx| service.take_command(cx, &find, &command));
         let Some((by, commands)) = taken else { return };
-        for command in commands {
-            match command {
+        for shard_command in commands {
+            match shard_command {
                 ShardCommand::Call(key, commands) => {
                     self.with(cx, key, |call, cx| call.obey_service(cx, by, commands));
                 }
                 ShardCommand::WithdrawTransfer(key) => self.withdraw_offer(cx, key),
-                ShardCommand::Dial(dial) => self.dial_for_service(cx, by, *dial, &order),
+                ShardCommand::Dial(dial) => self.dial_for_service(cx, by, *dial, &command),
                 ShardCommand::WithdrawDial(key) => self.withdraw_own_call(cx, key),
                 ShardCommand::SetBotRecord(key, bot) => self.set_bot_record(key, *bot),
                 ShardCommand::RefreshKeys(keys) => {
@@ -45,7 +45,7 @@ impl CallTable {
         cx: &mut Cx<'_>,
         by: ServiceId,
         dial: Dial,
-        order: &ComponentOrder,
+        command: &ComponentCommand,
     ) {
         let key = AgentCall::new(cx, dial).and_then(|first| {
             let id = new_call_id(cx);
@@ -53,7 +53,7 @@ impl CallTable {
         });
         // The service learns the key before the call's first event, which may already be its last.
         service::follow_calls(cx, by);
-        service::with(cx, by, |service, cx| service.dial_begun(cx, order, key));
+        service::with(cx, by, |service, cx| service.dial_begun(cx, command, key));
         if let Some(key) = key {
             self.with_dialer(cx, key, |dialer, cx| dialer.try_next(cx));
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::call::Call;
-use super::{CallTable, outbound, visit};
+use super::{CallTable, outbound, queue_entry};
 use crate::call::{
     Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, FraudEntry,
     Initiation, JoinOffer, Leg, Peer, Phase, QueueStay, Recording, Redirections, Referred, Setup,
@@ -165,7 +165,7 @@ impl Call {
         side: Side,
         next_answered_ms: u64,
     ) -> Option<Box<LegHistory>> {
-        // The party that inherits a place in a queue does not inherit the time spent there.
+        // The party that inherits a position in a queue does not inherit the time spent there.
         let leg = self.view().leg(side).filter(|leg| !leg.trunk.config.is_waiting_room())?;
         let before_ms = leg.history.as_ref().map_or(0, |history| history.connected_ms);
         let here_ms = next_answered_ms.saturating_sub(self.facts.answered_ms()?);
@@ -353,9 +353,9 @@ impl CallTable {
             return;
         }
         let ringing = begin.replaced.as_ref().and_then(Replaced::ringing_caller);
-        let context = self.get(by).map(visit::context_of_transferee).unwrap_or_default();
+        let context = self.get(by).map(queue_entry::context_of_transferee).unwrap_or_default();
         let is_pausing = matches!(begin.target, TargetKind::Member(..))
-            && self.get(by).is_some_and(|call| visit::has_just_inherited(cx, call, PAUSE));
+            && self.get(by).is_some_and(|call| queue_entry::has_just_inherited(cx, call, PAUSE));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |cx, key| target_call(cx, key, begin)) else { return };
         if let Some(caller) = ringing {
@@ -395,11 +395,22 @@ impl CallTable {
 /// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
 /// will be connected.
 fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Box<Call> {
-    let Begin { by, hint, leg, owner, way, mut invite, transferor, replaced, server, flow, target } =
-        begin;
+    let Begin {
+        by,
+        hint,
+        leg,
+        owner,
+        initiation,
+        mut invite,
+        transferor,
+        replaced,
+        server,
+        flow,
+        target,
+    } = begin;
     let is_for_picker = matches!(target, TargetKind::Picker);
     let (member, queue) = match target {
-        TargetKind::Member(member, visit) => (Some(member), Some(visit)),
+        TargetKind::Member(member, entry) => (Some(member), Some(entry)),
         TargetKind::Dialled | TargetKind::Picker => (None, None),
     };
     let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
@@ -427,7 +438,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Box<Call> {
     let mut setup = Setup::new(server, invite, offered, flow, a_tag, Plan::default());
     setup.referred = Some(Referred { by, trunk: owner.trunk.clone(), dials: None, transferor });
     setup.received = named.clone();
-    setup.search.redirections = Redirections::referred(way, dialled, owner, member);
+    setup.search.redirections = Redirections::referred(initiation, dialled, owner, member);
     if is_for_picker {
         setup.stage = Stage::Trying(Box::default());
     } else if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {

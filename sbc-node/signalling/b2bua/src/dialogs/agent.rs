@@ -28,7 +28,7 @@ pub(crate) struct UserAgent<'a> {
     pub(crate) leg: &'a mut Leg,
     hint: ShardHint,
     /// The call and the side of the leg; `None` for a recorder, and after the call.
-    pub(super) place: Option<(CallKey, Side)>,
+    pub(super) call_side: Option<(CallKey, Side)>,
 }
 
 /// A request whose first headers are written.
@@ -40,13 +40,13 @@ pub(crate) struct UnsentRequest {
 
 impl<'a> UserAgent<'a> {
     /// The user agent on the leg of a side of a call.
-    pub(crate) fn of_call(leg: &'a mut Leg, hint: ShardHint, place: (CallKey, Side)) -> Self {
-        UserAgent { leg, hint, place: Some(place) }
+    pub(crate) fn of_call(leg: &'a mut Leg, hint: ShardHint, call_side: (CallKey, Side)) -> Self {
+        UserAgent { leg, hint, call_side: Some(call_side) }
     }
 
     /// The user agent in a dialog with a recorder, or in one whose call has ended.
     pub(crate) fn without_call(leg: &'a mut Leg, hint: ShardHint) -> Self {
-        UserAgent { leg, hint, place: None }
+        UserAgent { leg, hint, call_side: None }
     }
 
     fn recipient(&self) -> Recipient<'_> {
@@ -112,7 +112,7 @@ impl<'a> UserAgent<'a> {
     /// send errors.
     fn start(&self, cx: &mut Cx<'_>, sent: Sent) -> Option<ClientId> {
         let client = cx.send(self.recipient(), sent)?;
-        if self.place.is_some() && self.leg.group != 0 {
+        if self.call_side.is_some() && self.leg.group != 0 {
             cx.env.txn.tolerate_send_errors(client, FLOATING_SEND_ERRORS);
         }
         Some(client)
@@ -201,7 +201,7 @@ impl<'a> UserAgent<'a> {
     /// Repeats our own re-INVITE or UPDATE after the wait that glare demands.
     pub(crate) fn back_off(&mut self, cx: &mut Cx<'_>) {
         // RFC 3261 §14.1: the wait depends on who chose the Call-ID. On leg A, that was the caller.
-        let owns_call_id = !matches!(self.place, Some((_, Side::A)));
+        let owns_call_id = !matches!(self.call_side, Some((_, Side::A)));
         self.leg.dialog.back_off(cx.now, owns_call_id, cx.ids().rng());
     }
 

@@ -27,9 +27,9 @@ pub(crate) const SUPPORTED: &str = "timer, from-change";
 impl Bridge<'_> {
     /// The user agent on the leg of a side; see `CallView::leg_at`.
     pub(crate) fn agent(&mut self, side: Side, fork: u8) -> Option<UserAgent<'_>> {
-        let place = (self.key, side);
+        let call_side = (self.key, side);
         let hint = self.hint;
-        Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, place))
+        Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, call_side))
     }
 
     /// Checks the CSeq of a peer's request and remembers it.
@@ -123,15 +123,19 @@ impl Bridge<'_> {
             // Copy the headers that topology hiding allows, with the asserted identity in the format of the
             // receiving trunk.
             if let Some(message) = relayed.or(crossing)
-                && let Some(way) = self.crossing(cx, to, fork)
+                && let Some(trunk_crossing) = self.crossing(cx, to, fork)
             {
                 let introduced = &self.view().identity(to.other()).introduced;
-                let claimed = match way.screened_as {
-                    None => numbers::asserted_user(message, way.from, way.to),
+                let claimed = match trunk_crossing.screened_as {
+                    None => numbers::asserted_user(message, trunk_crossing.from, trunk_crossing.to),
                     Some(_) => None,
                 };
                 let asserted = claimed.or_else(|| introduced.clone());
-                hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
+                hide::cross(
+                    &mut out,
+                    message,
+                    &Crossing { pai_user: asserted.as_deref(), ..trunk_crossing },
+                );
                 self.authorise_early_media(&mut out, message, to, fork);
             }
             let body = write(&mut out);

@@ -110,7 +110,9 @@ impl UserAgent<'_> {
     /// Sends further requests to the dialog's next hop: at once if that is an address, after
     /// resolution if it is a name. A recorder with a name stays at the address that has answered.
     pub(crate) fn follow(&mut self, cx: &mut Cx<'_>) {
-        if let (Some(query), Some((call, side))) = (wire::follow_target(cx, self.leg), self.place) {
+        if let (Some(query), Some((call, side))) =
+            (wire::follow_target(cx, self.leg), self.call_side)
+        {
             cx.resolve(query, ResolveFor::Leg { call, side });
         }
     }

@@ -121,7 +121,7 @@ fn path_of_via(cx: &Cx<'_>, message: &Message, dialog: &Dialog) -> Option<PeerPa
         let local = Some(listener.local);
         let unknown = Target { local, ..Target::new(listener.transport, listener.local) };
         let path = PeerPath { interface: interface.id, target: unknown, flow: None, lost: None };
-        // The trunk is unknown, so the ACK takes the way of the INVITE.
+        // The trunk is unknown, so the ACK takes the path of the INVITE.
         let fixed = (listener.transport == Transport::Tcp).then_some(Transport::Tcp);
         return match wire::next_hop(dialog, &path, fixed) {
             NextHop::Address(target) => Some(PeerPath { target, ..path }),

@@ -21,11 +21,11 @@ pub struct Bugs {
 }
 
 impl Bugs {
-    pub(super) fn found(&mut self, what: &str, place: &'static Location<'static>) {
+    pub(super) fn found(&mut self, what: &str, location: &'static Location<'static>) {
         self.in_call = true;
-        if !self.logged.contains(&place) {
-            self.logged.push(place);
-            tracing::error!(%place, "bug, please report it: {what}");
+        if !self.logged.contains(&location) {
+            self.logged.push(location);
+            tracing::error!(place = %location, "bug, please report it: {what}");
         }
     }
 

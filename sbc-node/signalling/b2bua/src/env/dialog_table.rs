@@ -6,7 +6,7 @@ use std::time::Instant;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use super::wiretap::{Known, Traced, Wiretap};
+use super::tracer::{Known, Traced, Tracer};
 use crate::call::{CallKey, DialogRef, FORK_OVER, RecorderBye, RecorderId};
 use crate::call_id::CallId;
 use crate::contract::TraceSide;
@@ -23,7 +23,7 @@ pub struct DialogTable {
     recorder_byes: HashMap<RecorderId, Box<RecorderBye>>,
     /// Calls with a leg on a peer's connection.
     conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
-    /// Retransmissions and the last responses of a dialog come after its end, so the wiretap takes
+    /// Retransmissions and the last responses of a dialog come after its end, so the tracer takes
     /// these over after each input.
     ended_tags: Vec<(Arc<str>, DialogRef)>,
     ended_recorders: Vec<(RecorderId, CallKey)>,
@@ -131,17 +131,17 @@ impl DialogTable {
         self.ended_recorders.iter().map(|(id, _)| *id).filter(|id| !self.recorders.contains_key(id))
     }
 
-    pub(super) fn report_ended(&mut self, now: Instant, wiretap: &mut Wiretap) {
+    pub(super) fn report_ended(&mut self, now: Instant, tracer: &mut Tracer) {
         if self.ended_tags.is_empty() && self.ended_recorders.is_empty() {
             return;
         }
         for (tag, dialog) in self.ended_tags.drain(..) {
             let traced = Traced { call: dialog.call.id, side: dialog.side.into() };
-            wiretap.dialog_ended(now, &Known::Tag(&tag), traced);
+            tracer.dialog_ended(now, &Known::Tag(&tag), traced);
         }
         for (id, call) in self.ended_recorders.drain(..) {
             let traced = Traced { call: call.id, side: TraceSide::Recorder };
-            wiretap.dialog_ended(now, &Known::Recorder(id), traced);
+            tracer.dialog_ended(now, &Known::Recorder(id), traced);
         }
     }
 }

@@ -35,7 +35,7 @@ impl AnsweredRegister {
     }
 }
 
-/// The way by which the response to a REGISTER leaves.
+/// The path by which the response to a REGISTER leaves.
 #[derive(Clone, Copy, Debug)]
 pub enum ReplyPath {
     /// The request was handled before the transaction layer. It has a transaction only if its

@@ -18,10 +18,10 @@ mod push;
 
 mod registers;
 mod relays;
+mod tracer;
 mod users;
 mod waiting;
 mod watches;
-mod wiretap;
 
 pub(crate) use agents::*;
 pub(crate) use bugs::*;
@@ -38,10 +38,10 @@ pub(crate) use push::Sleeper;
 
 pub use registers::*;
 pub(crate) use relays::*;
+pub use tracer::Sighting;
+pub(crate) use tracer::Traced;
 pub use users::*;
 pub(crate) use waiting::*;
-pub use wiretap::Sighting;
-pub(crate) use wiretap::Traced;
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -54,8 +54,8 @@ use bytes::Bytes;
 
 use dialog_table::DialogTable;
 use names::{Names, Settings};
+use tracer::Tracer;
 use watches::Watches;
-use wiretap::Wiretap;
 
 use super::call::{
     CallKey, CallTimer, PeerPath, PendingRequest, Recipient, RecorderId, SigningId, Step, SubKey,
@@ -189,7 +189,7 @@ pub struct Env {
     /// Requests between the calls of transfers.
     pub transfers: VecDeque<Step>,
     pub script: Option<Box<dyn Script>>,
-    pub wiretap: Wiretap,
+    pub tracer: Tracer,
     pub watches: Watches,
     /// The services of calls; `None` while one of their hooks runs. Only `service/list.rs` knows the type, because
     /// the hooks take types that are built on this one.
@@ -207,22 +207,28 @@ impl Env {
         interface.listener_for(to).map(|l| l.local)
     }
 
-    /// Shows the wiretap a message that enters or leaves the shard.
-    pub fn tap(&mut self, now: Instant, direction: Direction, way: Destination, message: &Message) {
-        let sighting = Sighting::new(now, direction, way, message.as_written().clone());
-        self.wiretap.observe(message, sighting, |tag| self.dialogs.traced(tag));
+    /// Shows the tracer a message that enters or leaves the shard.
+    pub fn tap(
+        &mut self,
+        now: Instant,
+        direction: Direction,
+        destination: Destination,
+        message: &Message,
+    ) {
+        let sighting = Sighting::new(now, direction, destination, message.as_written().clone());
+        self.tracer.observe(message, sighting, |tag| self.dialogs.traced(tag));
     }
 
-    /// Hands the dialogs that have ended to their watchers and to the wiretap. Call it after each input.
+    /// Hands the dialogs that have ended to their watchers and to the tracer. Call it after each input.
     pub fn follow_ended_dialogs(&mut self, now: Instant) {
         self.report_ended_dialogs();
-        self.dialogs.report_ended(now, &mut self.wiretap);
-        self.wiretap.expire(now);
+        self.dialogs.report_ended(now, &mut self.tracer);
+        self.tracer.expire(now);
     }
 
-    /// The next message that the wiretap has found the call of.
-    pub fn poll_wiretap(&mut self, now: Instant) -> Option<Output> {
-        let (traced, sighting) = self.wiretap.poll()?;
+    /// The next message that the tracer has found the call of.
+    pub fn poll_tracer(&mut self, now: Instant) -> Option<Output> {
+        let (traced, sighting) = self.tracer.poll()?;
         Some(self.trace_event(now, traced, sighting))
     }
 
@@ -246,7 +252,7 @@ impl Env {
     }
 
     fn trace(&self, now: Instant, traced: Traced, sighting: Sighting) -> Box<Trace> {
-        let (local, remote, transport) = match sighting.way {
+        let (local, remote, transport) = match sighting.destination {
             Destination::Flow(flow) => (Some(flow.local), flow.remote, flow.transport),
             Destination::Target { interface, target } => {
                 (self.local_of(interface, &target), target.addr, target.transport)
@@ -346,15 +352,15 @@ impl Cx<'_> {
             return Large::Udp;
         }
         // A phone is reachable only by the flow that it has opened.
-        let way = Flow {
+        let destination = Flow {
             interface,
             transport: Transport::Udp,
             local: target.addr,
             remote: target.addr,
             conn: None,
         };
-        let is_phone =
-            self.env.routing.identify(&way).is_none() && users_trunk(self, &way).is_some();
+        let is_phone = self.env.routing.identify(&destination).is_none()
+            && users_trunk(self, &destination).is_some();
         if is_phone && !takes_connections {
             return Large::Udp;
         }
@@ -408,9 +414,9 @@ impl Cx<'_> {
     /// Applies the receiver's rules to a message that is about to leave. Returns the status of a
     /// response that was changed.
     fn finish(&mut self, whom: Recipient<'_>, data: &mut Bytes) -> Option<u16> {
-        if let Some(places) = whom.swapped_lines
+        if let Some(positions) = whom.swapped_lines
             && let Ok(message) = parse(data.clone(), &Limits::NONE)
-            && let Some(swapped) = swap_in_message(&message, places)
+            && let Some(swapped) = swap_in_message(&message, positions)
         {
             *data = swapped.as_bytes().clone();
         }
@@ -420,7 +426,7 @@ impl Cx<'_> {
         }
         let changed = rules::apply(rules, &parse(data.clone(), &Limits::NONE).ok()?)?;
         *data = changed.message.as_bytes().clone();
-        self.env.wiretap.note_outbound_rules(&changed.message, changed.by);
+        self.env.tracer.note_outbound_rules(&changed.message, changed.by);
         changed.message.status()
     }
 
@@ -428,7 +434,7 @@ impl Cx<'_> {
     pub(crate) fn apply_inbound_rules(&mut self, trunk: &Trunk, message: &mut Message) {
         let rules = self.env.config.rules.of(trunk.name(), RuleDirection::In);
         if let Some(changed) = rules::apply(rules, message) {
-            self.env.wiretap.note_inbound_rules(message, changed.by);
+            self.env.tracer.note_inbound_rules(message, changed.by);
             *message = changed.message;
         }
     }
@@ -559,7 +565,7 @@ impl Cx<'_> {
     }
 
     pub fn find_node(&mut self, wanted: MessageOwner, flow: Flow, message: &Message) {
-        self.env.wiretap.take_back(message);
+        self.env.tracer.take_back(message);
         let data = message.as_written().clone();
         self.env.out.push_back(Output::FindNode { wanted, flow, data });
     }
@@ -580,7 +586,7 @@ impl Cx<'_> {
         self.env.waiters.next_id()
     }
 
-    /// Reports a broken invariant. Tests and debug builds fail. In production the log names the place,
+    /// Reports a broken invariant. Tests and debug builds fail. In production the log names the location,
     /// `sbc_bugs` counts it, and the call that is being handled ends.
     #[cold]
     #[track_caller]
@@ -589,8 +595,8 @@ impl Cx<'_> {
         self.record_bug(what, Location::caller());
     }
 
-    pub(crate) fn record_bug(&mut self, what: &str, place: &'static Location<'static>) {
+    pub(crate) fn record_bug(&mut self, what: &str, location: &'static Location<'static>) {
         self.env.stats.bugs += 1;
-        self.env.bugs.found(what, place);
+        self.env.bugs.found(what, location);
     }
 }

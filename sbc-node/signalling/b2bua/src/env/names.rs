@@ -49,8 +49,8 @@ impl Settings {
     pub(crate) fn names(&self, id: InterfaceId, listener: &Listener) -> Option<&Names> {
         let at = usize::from(id.0);
         let listeners = &self.config.interfaces.get(at)?.listeners;
-        let place = listeners.iter().position(|l| std::ptr::eq(l, listener))?;
-        self.names.get(at)?.get(place)
+        let position = listeners.iter().position(|l| std::ptr::eq(l, listener))?;
+        self.names.get(at)?.get(position)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Relay {
     pub(crate) is_fragmented: bool,
     /// The registered user that has sent it.
     pub(crate) user: Option<UserId>,
-    /// Set for a MESSAGE that may go to a message centre.
+    /// Set for a MESSAGE that may go to an SMSC.
     pub(crate) text: Option<Box<TextSender>>,
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,

@@ -13,7 +13,7 @@ use super::pickups::{Pickup, PickupStage};
 use super::{Cx, ResolveFor, ServiceId};
 use crate::call::{CallKey, PendingRequest};
 use crate::call_id::CallId;
-use crate::consult::{Decision, Findings, Question};
+use crate::consult::{Decision, Findings, ServiceQuery};
 use crate::contract::{Output, Replaced, ResolveId, ScreenedAs, StoreId};
 use crate::presence::Ask;
 use crate::registrar::{AskUser, LocatedContact};
@@ -23,7 +23,7 @@ use crate::sip::Message;
 use crate::transaction::ServerId;
 
 /// Calls of one shard that may wait for services. Further calls go on without them.
-const QUESTIONS_MAX: usize = 16_384;
+const QUERIES_MAX: usize = 16_384;
 /// Calls of one shard that may wait for capacity in a limit. Further ones get only what the node's
 /// share has left.
 const ADMISSIONS_MAX: usize = 4_096;
@@ -302,7 +302,7 @@ impl Waiters {
 }
 
 impl Cx<'_> {
-    /// Returns the id for the question whose answer goes to `waiter`. The caller has checked the bound.
+    /// Returns the id for the query whose answer goes to `waiter`. The caller has checked the bound.
     pub(crate) fn wait(&mut self, waiter: Waiter) -> ResolveId {
         let id = ResolveId(self.next_id());
         self.env.waiters.counts[waiter.waits_for() as usize] += 1;
@@ -328,13 +328,13 @@ impl Cx<'_> {
     }
 
     /// Asks a service or an application. Gives the waiter back if too many wait already.
-    pub(crate) fn ask(&mut self, question: Question, waiter: Waiter) -> Result<(), Waiter> {
-        if self.env.waiters.count(WaitsFor::Service) >= QUESTIONS_MAX {
+    pub(crate) fn ask(&mut self, query: ServiceQuery, waiter: Waiter) -> Result<(), Waiter> {
+        if self.env.waiters.count(WaitsFor::Service) >= QUERIES_MAX {
             self.env.stats.unconsulted += 1;
             return Err(waiter);
         }
         let id = self.wait(waiter);
-        self.env.out.push_back(Output::Ask { id, question: Box::new(question) });
+        self.env.out.push_back(Output::Ask { id, query: Box::new(query) });
         Ok(())
     }
 }

@@ -34,8 +34,10 @@ impl Bridge<'_> {
             return false;
         }
         let message = &pending.request;
-        let way = self.crossing(cx, side.other(), fork);
-        if let Some(Err(refuse)) = way.map(|way| demands::carried(message, way.from, way.to)) {
+        let crossing = self.crossing(cx, side.other(), fork);
+        if let Some(Err(refuse)) =
+            crossing.map(|crossing| demands::carried(message, crossing.from, crossing.to))
+        {
             self.answer(cx, side, &pending, refuse.status, &refuse.headers);
             return false;
         }
@@ -293,7 +295,7 @@ impl Bridge<'_> {
         {
             leg.refreshed_by_peer(&pending.request, cx.now);
         }
-        let (Some(way), Some(leg), Some(other)) =
+        let (Some(crossing), Some(leg), Some(other)) =
             (self.crossing(cx, from, fork), self.leg_at(from, fork), self.leg_at(to, fork))
         else {
             // The early dialog has ended. Its PRACK still succeeds.
@@ -302,7 +304,7 @@ impl Bridge<'_> {
         };
         let status = match status {
             // The sender has no credentials for the other side's realm.
-            401 | 407 if !gate::challenges_pass(way.from, way.to) => 403,
+            401 | 407 if !gate::challenges_pass(crossing.from, crossing.to) => 403,
             // Each leg has its own session interval, so the sender cannot help.
             422 => 500,
             status => status,
@@ -310,13 +312,13 @@ impl Bridge<'_> {
         let mut out = cx.response(&pending.request, &pending.flow, status, "", None);
         if wire::has_contact(method) && status < 300 {
             wire::write_dialog(cx, &mut out, &pending.request, leg);
-            out.header(HeaderName::Allow, wire::Allow { to: way.to, other: &other.peer });
+            out.header(HeaderName::Allow, wire::Allow { to: crossing.to, other: &other.peer });
         }
         if is_refresh {
             out.header(HeaderName::Supported, SUPPORTED);
             leg.dialog.write_session_response(&mut out, leg.peer.timer);
         }
-        hide::cross(&mut out, message, &way);
+        hide::cross(&mut out, message, &crossing);
         self.authorise_early_media(&mut out, message, from, fork);
         // SDPs cross only after the relay has rewritten them.
         let is_plain = exchange.kind == ExchangeKind::Plain;

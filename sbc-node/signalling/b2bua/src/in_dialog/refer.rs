@@ -113,9 +113,9 @@ impl Referral {
         is_served || target.is_some_and(|target| plan.serves(&target))
     }
 
-    /// Whether the caller that waits in `call` sends this REFER to give its place to the party of its other
+    /// Whether the caller that waits in `call` sends this REFER to give its position to the party of its other
     /// call on this node (RFC 5589 §7.2).
-    pub(crate) fn leaves_place(&self, call: CallView<'_>) -> bool {
+    pub(crate) fn leaves_position(&self, call: CallView<'_>) -> bool {
         let Referral::Attended(replaced) = self else { return false };
         let config = &call.a.trunk.config;
         let may_transfer = match config.transfers {
@@ -220,7 +220,7 @@ impl Bridge<'_> {
         pending: PendingRequest,
         referral: Referral,
     ) {
-        let (Some(from), Some(to), Some((owner, way))) =
+        let (Some(from), Some(to), Some((owner, initiation))) =
             (self.leg(side), self.leg(side.other()), self.referrer(cx, side))
         else {
             return cx.bug("a REFER was taken by a call that is not up");
@@ -230,19 +230,19 @@ impl Bridge<'_> {
         let referral = referrer.confine(cx, referral);
         let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
         let target = value.and_then(|v| v.uri().ok());
-        if way == Initiation::BotTransfer && target.is_some_and(is_cancel) {
+        if initiation == Initiation::BotTransfer && target.is_some_and(is_cancel) {
             return self.cancel_transfer(cx, side, &pending);
         }
         // An attended transfer calls nobody, so it would not come to the gate.
-        let is_shut_out =
-            way == Initiation::Transfer && (referrer.is_shut_out(cx, way) || from.is_unproven);
+        let is_shut_out = initiation == Initiation::Transfer
+            && (referrer.is_shut_out(cx, initiation) || from.is_unproven);
         if is_shut_out
             && !self.connects_emergency(cx, (side, &referrer), &pending.request, &referral)
         {
             return self.answer(cx, side, &pending, 403, &[]);
         }
         match from.trunk.config.transfers {
-            _ if referral.leaves_place(self.view()) => {
+            _ if referral.leaves_position(self.view()) => {
                 return self.carry_out(cx, side, &pending, referral);
             }
             // A queue cannot be transferred to anybody.
@@ -279,7 +279,7 @@ impl Bridge<'_> {
         }
         // A carrier cannot call a group or a queue by its extension, nor a colleague of the user that the SBC has
         // chosen for it.
-        if way == Initiation::Transfer && to.user.is_none() && !is_upstream(cx, from, to) {
+        if initiation == Initiation::Transfer && to.user.is_none() && !is_upstream(cx, from, to) {
             let target = referral.target(cx, &from.trunk, uri);
             let is_to_colleague =
                 is_handed_on(cx, self.view()) && user_of(cx, &referrer, target).is_some();
@@ -311,21 +311,23 @@ impl Bridge<'_> {
         };
 
         let host = &listener.advertise_host;
-        let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
-        let way = Crossing {
+        let initiation = Crossing::new(&from.trunk.config, &to.trunk.config, host);
+        let initiation = Crossing {
             private: self.view().is_private(side),
             screened_as: from.screened_as,
-            ..way
+            ..initiation
         };
-        let more = hide::uri_headers(uri, &pending.request, &way);
+        let more = hide::uri_headers(uri, &pending.request, &initiation);
         let target = referral.target(cx, &from.trunk, uri);
         let replaces = referral.replaces(&to.trunk);
-        let refer_to = refer_to::crossing(target, &way, listener, replaces.as_deref(), &more);
+        let refer_to =
+            refer_to::crossing(target, &initiation, listener, replaces.as_deref(), &more);
         let mut headers = vec![(HeaderName::ReferTo, refer_to)];
-        headers.extend(referred_by(&pending.request, &way));
+        headers.extend(referred_by(&pending.request, &initiation));
         // A trusted side gets the referrer's name. Privacy is added because the transferred call
         // may leave the trust domain.
-        if way.private && way.to.trusted && !pending.request.has(HeaderName::Privacy) {
+        if initiation.private && initiation.to.trusted && !pending.request.has(HeaderName::Privacy)
+        {
             headers.push((HeaderName::Privacy, "id".to_owned()));
         }
         let withdraws = match referral {

@@ -33,8 +33,10 @@ impl Bridge<'_> {
         let request = &pending.request;
         let is_invite = pending.is_invite();
         let is_up = self.phase.up().is_some();
-        let way = self.crossing(cx, side.other(), fork).filter(|_| is_invite && is_up);
-        if let Some(Err(refuse)) = way.map(|way| demands::carried(request, way.from, way.to)) {
+        let crossing = self.crossing(cx, side.other(), fork).filter(|_| is_invite && is_up);
+        if let Some(Err(refuse)) =
+            crossing.map(|crossing| demands::carried(request, crossing.from, crossing.to))
+        {
             return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
         }
         let offer = body::sdp(request);
@@ -279,8 +281,9 @@ impl Bridge<'_> {
         cancel: Option<&Message>,
     ) {
         let Some(mut exchange) = self.exchanges.take(number) else { return };
-        let way = self.crossing(cx, exchange.to, 0);
-        let why = cancel.zip(way).map(|(cancel, way)| hide::cancel_headers(cancel, &way));
+        let crossing = self.crossing(cx, exchange.to, 0);
+        let why =
+            cancel.zip(crossing).map(|(cancel, crossing)| hide::cancel_headers(cancel, &crossing));
         // The sender of an UPDATE does not wait any longer. That of a re-INVITE gets the response to
         // our CANCEL, unless it has cancelled itself.
         let pending = exchange.pending.take_if(|pending| cancel.is_some() || !pending.is_invite());

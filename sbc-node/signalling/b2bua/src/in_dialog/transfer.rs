@@ -44,7 +44,7 @@ use crate::message::numbers::{inner_name, translated_uri};
 use crate::message::reason::EndHeaders;
 use crate::message::{dialect, hide, secure, wire};
 use crate::net::Flow;
-use crate::offer_answer::transfer::{audio_place, offer_of, stand_in};
+use crate::offer_answer::transfer::{audio_position, offer_of, stand_in};
 use crate::parts::Bridge;
 use crate::presence::uri_of;
 use crate::routing::{Field, HeaderRule};
@@ -176,7 +176,7 @@ impl Bridge<'_> {
     /// The request for the target's leg, by the transferor on `side`.
     fn claim(&self, cx: &Cx<'_>, side: Side, tag: &str) -> Option<Box<Claim>> {
         let by = FarCall { shard: cx.env.node.shard(), key: self.key };
-        let audio = audio_place(&self.leg(side.other())?.sdp);
+        let audio = audio_position(&self.leg(side.other())?.sdp);
         Some(Box::new(Claim { by, tag: tag.into(), audio }))
     }
 
@@ -200,13 +200,13 @@ impl Bridge<'_> {
             Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),
             Referral::Blind | Referral::Unknown => None,
         };
-        let (owner, way) = self.referrer(cx, side)?;
+        let (owner, initiation) = self.referrer(cx, side)?;
         Some(Box::new(Begin {
             by: self.key,
             hint: self.hint,
             leg: stand_in(cx, transferee, transferor),
             owner,
-            way,
+            initiation,
             invite,
             transferor: self.diverting(cx, side),
             replaced,
@@ -275,8 +275,8 @@ impl Bridge<'_> {
                 if is_present { &other.trunk } else { trunk_of_payer(cx, self.facts.billing())? };
             Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
         });
-        let way = if is_bot { Initiation::BotTransfer } else { Initiation::TrunkTransfer };
-        Some((Owner { outsider: Some(Outsider { tenant, client }), ..owner }, way))
+        let initiation = if is_bot { Initiation::BotTransfer } else { Initiation::TrunkTransfer };
+        Some((Owner { outsider: Some(Outsider { tenant, client }), ..owner }, initiation))
     }
 
     /// The number of the transferor on `side`. Many carriers accept the transferee's number only with
@@ -314,11 +314,11 @@ impl Bridge<'_> {
     pub(crate) fn connect_to(
         &mut self,
         cx: &mut Cx<'_>,
-        way: Initiation,
+        initiation: Initiation,
         stays: Side,
         to: &str,
     ) -> Result<(), Obstacle> {
-        let begin = self.call_to(cx, way, stays, to)?;
+        let begin = self.call_to(cx, initiation, stays, to)?;
         self.begin_transfer(
             cx,
             Step::Begin(Box::new(begin)),
@@ -368,14 +368,18 @@ impl Bridge<'_> {
     ) -> Result<(), Obstacle> {
         let user = self.view().waiting_room().ok_or(Obstacle::NotUp)?.user.clone();
         let owner = Owner::new(None, first_trunk(cx).ok_or(Obstacle::Target)?.clone(), user);
-        let way = match target {
+        let initiation = match target {
             TargetKind::Member(..) => Initiation::Offer,
             TargetKind::Dialled => Initiation::QueueFallback,
             TargetKind::Picker => Initiation::Pickup,
         };
         let transferor = self.diverting(cx, Side::B);
-        let begin =
-            Begin { owner, transferor, target, ..self.call_to(cx, way, Side::A, &uri_of(to))? };
+        let begin = Begin {
+            owner,
+            transferor,
+            target,
+            ..self.call_to(cx, initiation, Side::A, &uri_of(to))?
+        };
         self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(Side::B, 0, true));
         Ok(())
     }
@@ -406,7 +410,7 @@ impl Bridge<'_> {
     fn call_to(
         &self,
         cx: &mut Cx<'_>,
-        way: Initiation,
+        initiation: Initiation,
         stays: Side,
         to: &str,
     ) -> Result<Begin, Obstacle> {
@@ -446,7 +450,7 @@ impl Bridge<'_> {
                 leg.trunk.clone(),
                 leg.user.clone(),
             ),
-            way,
+            initiation,
             invite: invite.ok_or(Obstacle::Target)?,
             transferor: None,
             replaced: None,

@@ -33,18 +33,18 @@ impl Originator {
     pub(crate) fn route(
         &self,
         cx: &mut Cx<'_>,
-        way: Initiation,
+        initiation: Initiation,
         query: &RouteQuery<'_>,
         decision: &Decision,
     ) -> Result<Plan, Refuse> {
         if let Some(seen) = &mut cx.env.initiations {
-            seen.push(way);
+            seen.push(initiation);
         }
         let config = cx.env.config.registrar.as_ref();
         let known_users = config.map(|own| KnownUsers { policy: &own.policy, users: &own.users });
         let scope = self.owner().outsider.as_ref().and_then(|outsider| outsider.tenant.as_deref());
         let query = &RouteQuery { known_users, scope, ..*query };
-        if let Err(refuse) = self.check_owner(cx, way, query, decision)
+        if let Err(refuse) = self.check_owner(cx, initiation, query, decision)
             && !cx.env.routing.table().is_emergency_call(self.trunk(), query)
         {
             return Err(refuse);
@@ -82,21 +82,21 @@ impl Originator {
     }
 
     /// Whether a lock or a removal stops an act that asks no route.
-    pub(crate) fn is_shut_out(&self, cx: &mut Cx<'_>, way: Initiation) -> bool {
+    pub(crate) fn is_shut_out(&self, cx: &mut Cx<'_>, initiation: Initiation) -> bool {
         if let Some(seen) = &mut cx.env.initiations {
-            seen.push(way);
+            seen.push(initiation);
         }
-        self.check_lock(cx, way, &Method::Invite).is_err()
+        self.check_lock(cx, initiation, &Method::Invite).is_err()
     }
 
     fn check_owner(
         &self,
         cx: &Cx<'_>,
-        way: Initiation,
+        initiation: Initiation,
         query: &RouteQuery<'_>,
         decision: &Decision,
     ) -> Result<(), Refuse> {
-        self.check_lock(cx, way, query.method.unwrap_or(&Method::Invite))?;
+        self.check_lock(cx, initiation, query.method.unwrap_or(&Method::Invite))?;
         // No route bars a target that the script or an application has chosen.
         match self.owner().outsider.as_ref().filter(|_| decision.follows_routes()) {
             Some(outsider) => Ok(check_barring(cx, outsider, query)?),
@@ -106,13 +106,18 @@ impl Originator {
 
     /// Refuses the act of a user that is locked or removed. A password proves nothing here: the request may
     /// be part of an older call, come from an application, or have a method that is not challenged.
-    fn check_lock(&self, cx: &Cx<'_>, way: Initiation, method: &Method) -> Result<(), Refuse> {
+    fn check_lock(
+        &self,
+        cx: &Cx<'_>,
+        initiation: Initiation,
+        method: &Method,
+    ) -> Result<(), Refuse> {
         let (trunk, user) = match self.owner().client() {
             Some(client) => (&client.trunk, Some(&client.user).filter(|_| client.is_present)),
             None => (self.trunk(), self.user()),
         };
         let (Some(config), Some(user)) = (&cx.env.config.registrar, user) else { return Ok(()) };
-        if !way.needs_login() || !trunk.config.users || config.may_act(user, method) {
+        if !initiation.needs_login() || !trunk.config.users || config.may_act(user, method) {
             return Ok(());
         }
         let mut about = Grounds::of_note(format!("user {user} is locked or removed"));
@@ -182,7 +187,7 @@ pub(crate) fn admit(
     Ok((permit, check_fraud(cx, account, plan)?))
 }
 
-/// Counts a text for a message centre in the rates of its owner and its number.
+/// Counts a text for an SMSC in the rates of its owner and its number.
 pub(crate) fn limit_text(cx: &Cx<'_>, owner: &Owner, plan: &Plan) -> Result<(), Refuse> {
     if plan.emergency {
         return Ok(());
@@ -228,11 +233,11 @@ pub(crate) fn count_transferee(cx: &Cx<'_>, a: &Leg) -> Option<Permit> {
 /// Like [`count`], for the user that has answered the ring-back of a call that it had parked. The call counts
 /// for the domain already, as one of the slot.
 pub(crate) fn count_parker(cx: &Cx<'_>, billing: &Billing) -> Option<Permit> {
-    let visit = billing.queue.as_ref().filter(|visit| visit.outcome == QueueOutcome::Offer)?;
-    if billing.is_picked_up || !queue_plan(cx)?.is_slot(&visit.queue) {
+    let entry = billing.queue.as_ref().filter(|entry| entry.outcome == QueueOutcome::Offer)?;
+    if billing.is_picked_up || !queue_plan(cx)?.is_slot(&entry.queue) {
         return None;
     }
-    let parker = caller(cx, Some(visit.agent.as_deref()?), "");
+    let parker = caller(cx, Some(entry.agent.as_deref()?), "");
     count_caller(cx, &Caller { counted_in: CountedIn::User, ..parker })
 }
 

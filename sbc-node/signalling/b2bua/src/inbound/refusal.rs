@@ -51,7 +51,7 @@ pub fn record_refused(
         return;
     }
     let call = why.call.unwrap_or_else(|| new_call_id(cx));
-    cx.env.wiretap.begin(cx.now, call, Destination::Flow(*flow), message);
+    cx.env.tracer.begin(cx.now, call, Destination::Flow(*flow), message);
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
     let mut cdr = Cdr {
         refused: why.cause.map(|cause| Refused { cause, about: why.about.clone() }),

@@ -59,7 +59,7 @@ pub(crate) fn report(
     cx.event(Event::Refused(Box::new(refused)));
     // A refused call has its ladder already.
     let has_ladder = message.method() == Some(&Method::Invite) && answer.status != 407;
-    if cx.env.wiretap.watches_all && !has_ladder {
+    if cx.env.tracer.watches_all && !has_ladder {
         let id = new_call_id(cx);
         let sent = answer.data.map(|data| (Direction::Sent, data));
         for (direction, data) in [(Direction::Received, message.as_bytes())].into_iter().chain(sent)

@@ -221,12 +221,12 @@ impl InviteDialog {
         ]
     }
 
-    /// Asks for [`DialogDue::Refresh`] at this time, in place of any earlier wish.
+    /// Asks for [`DialogDue::Refresh`] at this time, in place of any earlier time.
     pub(crate) fn refresh_at(&mut self, at: Instant) {
         self.refresh_at = Some(at);
     }
 
-    /// Withdraws the wish of [`InviteDialog::refresh_at`], because the request is sent now.
+    /// Cancels the time set by [`InviteDialog::refresh_at`], because the request is sent now.
     pub(crate) fn begin_refresh(&mut self) {
         self.refresh_at = None;
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{DialogDue, InviteDialog};
 use crate::contract::ReplicatedSessionTimer;
-use crate::dialog::{self, Refresher, SessionExpires, SessionTimer, Wish};
+use crate::dialog::{self, Refresher, SessionExpires, SessionTimer, TimerSettings};
 use crate::routing::{SessionTimerMode, SessionTimerPolicy};
 use crate::sip::{Builder, HeaderName, Message, Params};
 
@@ -59,10 +59,10 @@ impl InviteDialog {
         ok: &Message,
         now: Instant,
     ) {
-        let Some(wish) = wish(policy) else { return };
-        let expires_s = wish.expires_s.max(self.session.min_se.unwrap_or(0));
-        let wish = Wish { expires_s, ..wish };
-        self.session.start(SessionTimer::of_uac(wish, session_expires(ok), now));
+        let Some(timer_settings) = timer_settings(policy) else { return };
+        let expires_s = timer_settings.expires_s.max(self.session.min_se.unwrap_or(0));
+        let timer_settings = TimerSettings { expires_s, ..timer_settings };
+        self.session.start(SessionTimer::of_uac(timer_settings, session_expires(ok), now));
     }
 
     /// Starts the timer again, before we write the 2xx to the peer's INVITE or UPDATE (§9).
@@ -74,11 +74,15 @@ impl InviteDialog {
         is_supported: bool,
         now: Instant,
     ) {
-        let Some(wish) = wish(policy) else { return };
+        let Some(timer_settings) = timer_settings(policy) else { return };
         self.raise_min_se(min_se(request));
         // An interval that is too small was refused when the request came.
-        let sent =
-            dialog::answer(wish, is_supported, session_expires(request), self.session.min_se);
+        let sent = dialog::answer(
+            timer_settings,
+            is_supported,
+            session_expires(request),
+            self.session.min_se,
+        );
         self.session.start(SessionTimer::of_uas(sent.unwrap_or(None), now));
     }
 
@@ -182,18 +186,24 @@ impl InviteDialog {
 pub(crate) fn interval_too_small(policy: &SessionTimerPolicy, request: &Message) -> Option<u32> {
     let asked = session_expires(request)?;
     let is_supported = request.lists(HeaderName::Supported, "timer");
-    dialog::answer(wish(policy)?, is_supported, Some(asked), None).err().map(|small| small.min_s)
+    dialog::answer(timer_settings(policy)?, is_supported, Some(asked), None)
+        .err()
+        .map(|small| small.min_s)
 }
 
 /// The settings of a trunk; `None` if it does not use session timers.
-fn wish(policy: &SessionTimerPolicy) -> Option<Wish> {
+fn timer_settings(policy: &SessionTimerPolicy) -> Option<TimerSettings> {
     let seconds = |d: Duration| u32::try_from(d.as_secs()).unwrap_or(u32::MAX);
     let always = match policy.mode {
         SessionTimerMode::Off => return None,
         SessionTimerMode::Accept => false,
         SessionTimerMode::Require => true,
     };
-    Some(Wish { always, expires_s: seconds(policy.expires), min_s: seconds(policy.min_se) })
+    Some(TimerSettings {
+        always,
+        expires_s: seconds(policy.expires),
+        min_s: seconds(policy.min_se),
+    })
 }
 
 /// The number of seconds in Session-Expires or Min-SE, and the parameters after it (§4, §5).

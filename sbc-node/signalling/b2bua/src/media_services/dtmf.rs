@@ -13,7 +13,7 @@ use crate::media::{Digit, Side};
 use crate::offer_answer::transcode::translates_dtmf;
 use crate::routing::DtmfMode;
 use crate::sip::{Message, dtmf_relay};
-use crate::view::{CallView, Order, Progress};
+use crate::view::{CallView, FeatureCommand, Progress};
 
 /// The same DTMF digit in another form within this time is a duplicate.
 const DUPLICATE_WITHIN: Duration = Duration::from_millis(800);
@@ -153,22 +153,22 @@ impl Services {
         true
     }
 
-    /// Stops waiting for DTMF. Returns the order that ends the call, if a BYE was held.
-    pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<Order> {
+    /// Stops waiting for DTMF. Returns the command that ends the call, if a BYE was held.
+    pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<FeatureCommand> {
         let HeldBye { side, request, at, mut timer } = self.bye.take()?;
         let at_ms = cx.env.clock.unix_ms(at);
         cx.disarm(&mut timer);
-        Some(Order::HangUp { side, bye: request, at_ms })
+        Some(FeatureCommand::HangUp { side, bye: request, at_ms })
     }
 
-    /// Whether [`Services::update`] may have something to order.
+    /// Whether [`Services::update`] may have a command to give.
     pub(crate) fn has_work(&self) -> bool {
         self.bye.is_some() || Side::BOTH.iter().any(|side| !self.of(*side).unsent.is_empty())
     }
 
     /// Runs after every event. One INFO at a time keeps the DTMF digits in order.
-    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) -> Vec<Order> {
-        let mut orders = Vec::new();
+    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) -> Vec<FeatureCommand> {
+        let mut commands = Vec::new();
         for to in Side::BOTH {
             if call.has_open_info(to) {
                 continue;
@@ -178,13 +178,13 @@ impl Services {
             if let Some(digit) = services.unsent.pop_front() {
                 // A side that has hung up has no dialog for an INFO.
                 if self.bye.as_ref().is_none_or(|bye| bye.side != to) {
-                    orders.push(Order::SendInfo { to, digit });
+                    commands.push(FeatureCommand::SendInfo { to, digit });
                 }
             } else if is_written && self.bye.as_ref().is_some_and(|bye| bye.side != to) {
-                orders.extend(self.release_bye(cx));
+                commands.extend(self.release_bye(cx));
             }
         }
-        orders
+        commands
     }
 }
 

@@ -12,7 +12,7 @@ use crate::env::Cx;
 use crate::media::{Digit, Play, PlayMode, Side};
 use crate::offer_answer::Media;
 use crate::service::{self, ServedCall};
-use crate::view::{CallView, Order, Progress};
+use crate::view::{CallView, FeatureCommand, Progress};
 
 /// The duration of a DTMF digit that an application sends.
 const DIGIT_MS: u16 = 120;
@@ -77,7 +77,7 @@ impl Services {
         call: CallView<'_>,
         side: Side,
         began_ms: u64,
-    ) -> Option<Order> {
+    ) -> Option<FeatureCommand> {
         // Another audio file may have replaced it since.
         let play = self.of_mut(side).play.take_if(|play| play.began_ms == began_ms)?;
         // The callee's audio has ended ringback. The next 180 begins it again (RFC 3960 §3.2).
@@ -85,7 +85,7 @@ impl Services {
             return None;
         }
         if call.progress() != Progress::Up {
-            return Some(Order::Refuse);
+            return Some(FeatureCommand::Refuse);
         }
         raise(cx, call.key.id, side, AudioEventKind::Played(play.sound));
         self.wait_for_digit(cx, call, side, false);
@@ -141,11 +141,11 @@ impl Services {
 
 impl Media {
     /// Ends the wait of a BYE for DTMF, if there is one.
-    pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<Order> {
+    pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<FeatureCommand> {
         let mut services = self.take_services()?;
-        let order = services.release_bye(cx);
+        let command = services.release_bye(cx);
         self.return_services(services);
-        order
+        command
     }
 
     /// Ends all services, because the call ends or leaves this node.

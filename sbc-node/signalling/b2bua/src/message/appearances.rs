@@ -12,20 +12,20 @@ use crate::sip::{Builder, Header, HeaderName, List, NameAddr, UriRef, quote};
 pub(super) fn cross(
     out: &mut Builder,
     header: Header<'_>,
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
     gate: &Gate<'_>,
 ) -> bool {
-    let pbx = match (way.from.users, way.to.users) {
-        (true, false) => way.to,
-        (false, true) => way.from,
+    let pbx = match (crossing.from.users, crossing.to.users) {
+        (true, false) => crossing.to,
+        (false, true) => crossing.from,
         (true, true) | (false, false) => return false,
     };
     if !List::new(header.value).any(|entry| appearance(entry).is_some()) {
         return false;
     }
     let is_named = gate.is_named(&header);
-    let is_allowed = !way.is_apart && (is_named || pbx.core.is_some());
-    let line = Line { way, gate, pbx, is_named };
+    let is_allowed = !crossing.is_apart && (is_named || pbx.core.is_some());
+    let line = Line { crossing, gate, pbx, is_named };
     let mut entries = Vec::new();
     for value in List::new(header.value) {
         match appearance(value) {
@@ -46,7 +46,7 @@ fn appearance(entry: &str) -> Option<CallInfo<'_>> {
 
 /// One Call-Info on its way.
 struct Line<'a> {
-    way: &'a Crossing<'a>,
+    crossing: &'a Crossing<'a>,
     gate: &'a Gate<'a>,
     pbx: &'a TrunkConfig,
     /// The header policies of both trunks name the header.
@@ -80,7 +80,7 @@ impl Line<'_> {
         let written = entry.appearance_uri()?;
         let name = NameAddr::from_value(&written).ok()?;
         let uri = name.uri().ok()?;
-        let translated = self.way.translated(uri, Field::From);
+        let translated = self.crossing.translated(uri, Field::From);
         let uri = self.address(or_written(translated.as_deref(), uri));
         Some(NameAddr::new(name.display_raw, &uri, "").to_string())
     }
@@ -95,8 +95,8 @@ impl Line<'_> {
         if core.is_some_and(|core| core.has_domain(written)) {
             return Host::Name(written.into());
         }
-        if self.way.to.users {
-            return self.way.host.clone();
+        if self.crossing.to.users {
+            return self.crossing.host.clone();
         }
         let message = self.gate.message;
         let phone = if message.is_request() { message.from() } else { message.to() };
@@ -106,7 +106,7 @@ impl Line<'_> {
         match (self.pbx.domain.as_deref().or(domain), self.pbx.peers.first()) {
             (Some(domain), _) => Host::Name(domain.into()),
             (None, Some(peer)) => peer.ip().map_or_else(|| Host::Name(peer.host.clone()), Host::Ip),
-            (None, None) => self.way.host.clone(),
+            (None, None) => self.crossing.host.clone(),
         }
     }
 }

@@ -95,7 +95,7 @@ pub(crate) fn write_request(out: &mut Builder, to: &TrunkConfig, vector: Option<
     }
 }
 
-/// Writes the call's vector into a response for the caller. The transit list is that of the request's way.
+/// Writes the call's vector into a response for the caller. The transit list is that of the request's path.
 pub(crate) fn write_response(out: &mut Builder, a: &Leg, billing: &Billing) {
     if let Some(vector) = billing.vector.as_deref() {
         write(out, &a.trunk.config, ChargingVector { transit_ioi: None, ..vector.clone() });

@@ -1,4 +1,4 @@
-//! The way of a message from one trunk to another, and its URIs as the second trunk sees them.
+//! The path of a message from one trunk to another, and its URIs as the second trunk sees them.
 
 use std::fmt;
 

@@ -15,9 +15,10 @@ pub(crate) fn requested(message: &Message) -> Option<Direction> {
     if !message.has(NAME) {
         return None;
     }
-    let named = Direction::ALL.into_iter().filter(|way| message.lists(NAME, way.as_str()));
-    named.reduce(|all, way| {
-        Direction::new(all.sends() || way.sends(), all.receives() || way.receives())
+    let named =
+        Direction::ALL.into_iter().filter(|direction| message.lists(NAME, direction.as_str()));
+    named.reduce(|all, direction| {
+        Direction::new(all.sends() || direction.sends(), all.receives() || direction.receives())
     })
 }
 
@@ -39,8 +40,8 @@ pub(crate) fn crosses(invite: &Message, a: &Leg, b: &Leg) -> bool {
 /// The directions that the peer of leg `b` has authorised. An untrusted one may only send (§10).
 fn authorised(b: &Leg) -> Direction {
     match b.peer.early_media {
-        Some(way) if b.trunk.config.is_believed_for(NAME) => way,
-        Some(way) => Direction::new(way.sends(), false),
+        Some(direction) if b.trunk.config.is_believed_for(NAME) => direction,
+        Some(direction) => Direction::new(direction.sends(), false),
         None => Direction::SendOnly,
     }
 }
@@ -68,8 +69,8 @@ pub(crate) fn write_support(
 /// Authorises audio that the SBC plays to the caller, in place of a request that has crossed.
 pub(crate) fn authorise_own(out: &mut Builder, invite: &Message, a: &Leg, b: Option<&Leg>) {
     if is_expected(invite, &a.trunk.config) {
-        let way = Direction::new(true, b.is_some_and(|b| authorised(b).receives()));
-        out.remove(NAME).header(NAME, way.as_str());
+        let direction = Direction::new(true, b.is_some_and(|b| authorised(b).receives()));
+        out.remove(NAME).header(NAME, direction.as_str());
     }
 }
 

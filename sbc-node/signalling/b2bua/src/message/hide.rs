@@ -19,8 +19,8 @@ use crate::sip::{
 /// Copies the headers that may cross from `message` into `out`. In a session's requests and
 /// responses it also attaches the body parts other than SDP; `out` writes them together with its
 /// own body.
-pub(crate) fn cross(out: &mut Builder, message: &Message, way: &Crossing<'_>) {
-    cross_all(out, message, way, HeaderName::Via, is_emergency(message));
+pub(crate) fn cross(out: &mut Builder, message: &Message, crossing: &Crossing<'_>) {
+    cross_all(out, message, crossing, HeaderName::Via, is_emergency(message));
 }
 
 /// Copies a Call-Info from phone to phone without its shared-line appearances, which mean nothing to the other
@@ -36,8 +36,9 @@ fn without_line_keys(out: &mut Builder, header: Header<'_>) {
             out.header(HeaderName::CallInfo, one);
             continue;
         };
-        let wish = entry.params.iter().find(|(name, _)| name.eq_ignore_ascii_case("answer-after"));
-        if let Some((name, Some(seconds))) = wish {
+        let intercom =
+            entry.params.iter().find(|(name, _)| name.eq_ignore_ascii_case("answer-after"));
+        if let Some((name, Some(seconds))) = intercom {
             out.header(
                 HeaderName::CallInfo,
                 format!("<{}>;{name}={seconds}", entry.uri_str).as_str(),
@@ -47,20 +48,25 @@ fn without_line_keys(out: &mut Builder, header: Header<'_>) {
 }
 
 /// Copies what may cross, except for one header that the caller writes itself.
-pub(crate) fn cross_but(out: &mut Builder, message: &Message, way: &Crossing<'_>, but: HeaderName) {
-    cross_all(out, message, way, but, is_emergency(message));
+pub(crate) fn cross_but(
+    out: &mut Builder,
+    message: &Message,
+    crossing: &Crossing<'_>,
+    but: HeaderName,
+) {
+    cross_all(out, message, crossing, but, is_emergency(message));
 }
 
 /// Copies what may cross, except for one header. The caller knows whether the call is an emergency.
 pub(crate) fn cross_all(
     out: &mut Builder,
     message: &Message,
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
     but: HeaderName,
     emergency: bool,
 ) {
-    let gate = way.gate(message, emergency);
-    let mut pai_user = way.pai_user;
+    let gate = crossing.gate(message, emergency);
+    let mut pai_user = crossing.pai_user;
     let asserts_own = pai_user.is_some()
         && gate.asserts()
         && !emergency
@@ -69,7 +75,8 @@ pub(crate) fn cross_all(
     for header in
         message.headers().filter(|h| h.id != but && HeaderRule::of(h.id) != HeaderRule::Own)
     {
-        if matches!(header.id, HeaderName::CallInfo) && appearances::cross(out, header, way, &gate)
+        if matches!(header.id, HeaderName::CallInfo)
+            && appearances::cross(out, header, crossing, &gate)
         {
             continue;
         }
@@ -77,27 +84,27 @@ pub(crate) fn cross_all(
             continue;
         }
         match header.id {
-            HeaderName::Warning => warning(out, header.value, way.host),
+            HeaderName::Warning => warning(out, header.value, crossing.host),
             // Other entries of a Call-Info do not concern the emergency.
             HeaderName::CallInfo if !gate.is_named(&header) => {
                 for one in List::new(header.value).filter(|one| is_emergency_data(one)) {
                     out.header(HeaderName::CallInfo, one);
                 }
             }
-            HeaderName::CallInfo if way.from.users && way.to.users => {
+            HeaderName::CallInfo if crossing.from.users && crossing.to.users => {
                 without_line_keys(out, header)
             }
-            HeaderName::Privacy if !way.to.trusted => privacy(out, header.value),
+            HeaderName::Privacy if !crossing.to.trusted => privacy(out, header.value),
             // RFC 3325 §9.3: only `id` makes the next network withhold the number that we assert.
             HeaderName::Privacy if asserts_own && lacks_id(header.value) => {
                 out.header(HeaderName::Privacy, ("id;", header.value));
             }
             // `refer.rs` writes the Referred-By of a REFER.
             HeaderName::ReferredBy if message.method() == Some(&Method::Refer) => {}
-            HeaderName::ReferredBy => identities(out, header, way, &mut None),
-            HeaderName::PCalledPartyId => called_party(out, header, way),
+            HeaderName::ReferredBy => identities(out, header, crossing, &mut None),
+            HeaderName::PCalledPartyId => called_party(out, header, crossing),
             id if HeaderRule::of(id) == HeaderRule::Identity => {
-                identities(out, header, way, &mut pai_user);
+                identities(out, header, crossing, &mut pai_user);
             }
             id if HeaderRule::of(id) == HeaderRule::Product => {
                 out.remove(id).crossing(header);
@@ -111,7 +118,7 @@ pub(crate) fn cross_all(
         // `identities` takes `pai_user` when it rewrites a P-Asserted-Identity. If it is still here, none was
         // copied, so we write our own.
         if let Some(user) = pai_user {
-            let uri = dialect::number_uri(way.to, user, way.host);
+            let uri = dialect::number_uri(crossing.to, user, crossing.host);
             out.header(HeaderName::PAssertedIdentity, ("<", &*uri, ">"));
         }
         // A caller with an anonymous From or a private Remote-Party-ID wants this header withheld too
@@ -134,9 +141,9 @@ pub(crate) fn asserts(message: &Message, from: &TrunkConfig, to: &TrunkConfig) -
 }
 
 /// The headers of the CANCEL or BYE that ended a call, for our CANCEL to the other side.
-pub(crate) fn cancel_headers(message: &Message, way: &Crossing<'_>) -> Lines {
+pub(crate) fn cancel_headers(message: &Message, crossing: &Crossing<'_>) -> Lines {
     let mut out = Builder::lines();
-    cross(&mut out, message, way);
+    cross(&mut out, message, crossing);
     out.into_lines()
 }
 
@@ -144,7 +151,7 @@ pub(crate) fn cancel_headers(message: &Message, way: &Crossing<'_>) -> Lines {
 fn identities(
     out: &mut Builder,
     header: Header<'_>,
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
     pai_user: &mut Option<&str>,
 ) {
     let field = match header.id {
@@ -157,11 +164,11 @@ fn identities(
         let Ok(identity) = NameAddr::from_value(value) else { continue };
         let Ok(uri) = identity.uri() else { continue };
         let shown = match pai_user.take_if(|_| header.id == HeaderName::PAssertedIdentity) {
-            Some(user) => way.shown(uri, Some(user)),
+            Some(user) => crossing.shown(uri, Some(user)),
             None => {
-                let translated = way.translated(uri, field);
+                let translated = crossing.translated(uri, field);
                 let uri = or_written(translated.as_deref(), uri);
-                way.shown(uri, uri.user())
+                crossing.shown(uri, uri.user())
             }
         };
         let name = Display(identity.display_raw);
@@ -170,13 +177,14 @@ fn identities(
 }
 
 /// Writes P-Called-Party-ID, which keeps its host if it crosses by policy.
-fn called_party(out: &mut Builder, header: Header<'_>, way: &Crossing<'_>) {
+fn called_party(out: &mut Builder, header: Header<'_>, crossing: &Crossing<'_>) {
     let called = NameAddr::from_value(header.value).ok();
-    let translated = called.and_then(|called| way.translated(called.uri().ok()?, Field::Diversion));
+    let translated =
+        called.and_then(|called| crossing.translated(called.uri().ok()?, Field::Diversion));
     let written = called.and_then(|called| called.uri().ok());
-    let public = written.filter(|uri| ims::host_of(*uri, way.from, way.to).is_some());
+    let public = written.filter(|uri| ims::host_of(*uri, crossing.from, crossing.to).is_some());
     let public = public.map(|uri| or_written(translated.as_deref(), uri));
-    let translated = public.map(|uri| way.shown(uri, uri.user())).or(translated);
+    let translated = public.map(|uri| crossing.shown(uri, uri.user())).or(translated);
     match called.zip(translated.as_deref()) {
         Some((called, uri_str)) => out.header(header.id, NameAddr { uri_str, ..called }),
         None => out.crossing(header),
@@ -207,12 +215,15 @@ fn privacy(out: &mut Builder, value: &str) {
 
 /// Writes a Diversion for each party that diverted the call, the latest first, if the trunk is
 /// trusted. Diversions of the caller's INVITE come after these (RFC 5806 §5).
-pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], way: &Crossing<'_>) {
-    if !way.to.trusted || way.is_apart || way.to.diversions == Diversions::HistoryInfo {
+pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], crossing: &Crossing<'_>) {
+    if !crossing.to.trusted
+        || crossing.is_apart
+        || crossing.to.diversions == Diversions::HistoryInfo
+    {
         return;
     }
     for Diverted { uri, reason, .. } in parties.iter().rev() {
-        let Some(shown) = way.diverting(uri) else { continue };
+        let Some(shown) = crossing.diverting(uri) else { continue };
         out.header(HeaderName::Diversion, ("<", &*shown, ">;reason=", &**reason, ";counter=1"));
     }
 }
@@ -224,20 +235,20 @@ pub(crate) fn history(
     message: &Message,
     parties: &[Diverted],
     called: &str,
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
 ) {
-    let wanted = way.to.trusted && way.to.diversions != Diversions::Diversion;
-    if !wanted || way.is_apart || parties.is_empty() {
+    let wanted = crossing.to.trusted && crossing.to.diversions != Diversions::Diversion;
+    if !wanted || crossing.is_apart || parties.is_empty() {
         return;
     }
     // RFC 7044: each retargeting adds a level to the index of the previous entry.
     let known =
-        if way.from.trusted { message.values(HeaderName::HistoryInfo).last() } else { None };
+        if crossing.from.trusted { message.values(HeaderName::HistoryInfo).last() } else { None };
     let known = known.and_then(|value| NameAddr::from_value(value).ok()?.params.get("index"));
     let mut index = known.map_or_else(|| "1".to_owned(), |index| format!("{index}.1"));
     let mut cause = String::new();
     for Diverted { uri, reason, .. } in parties {
-        let Some(shown) = way.diverting(uri) else { continue };
+        let Some(shown) = crossing.diverting(uri) else { continue };
         out.header(HeaderName::HistoryInfo, ("<", &*shown, &*cause, ">;index=", &*index));
         index.push_str(".1");
         // RFC 4458: the next entry has the reason for this diversion as its `cause`.
@@ -250,7 +261,7 @@ pub(crate) fn history(
         };
         cause = format!(";cause={code}");
     }
-    let target = dialect::number_uri(way.to, called, way.host);
+    let target = dialect::number_uri(crossing.to, called, crossing.host);
     out.header(HeaderName::HistoryInfo, ("<", &*target, &*cause, ">;index=", &*index));
 }
 
@@ -268,8 +279,8 @@ impl WriteValue for Display<'_> {
 /// The headers in a URI that may cross with it, in their escaped form (`User-to-User=…&X-Id=…`).
 /// The rules are those for headers of the message. `Replaces` names a dialog and is written
 /// elsewhere.
-pub(crate) fn uri_headers(uri: UriRef<'_>, message: &Message, way: &Crossing<'_>) -> String {
-    let gate = way.gate(message, false);
+pub(crate) fn uri_headers(uri: UriRef<'_>, message: &Message, crossing: &Crossing<'_>) -> String {
+    let gate = crossing.gate(message, false);
     let mut text = String::new();
     for (name, value) in uri.headers() {
         let header = Header { id: HeaderName::from_bytes(name.as_bytes()), name, value };

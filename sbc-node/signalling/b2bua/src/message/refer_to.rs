@@ -26,23 +26,23 @@ pub(crate) fn replaces(message: &Message) -> Option<Cow<'_, str>> {
 /// Like [`refer_to`], with the number and our host as the trunk that gets it knows them.
 pub(crate) fn crossing(
     uri: UriRef<'_>,
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
     at: &Listener,
     replaces: Option<&str>,
     more: &str,
 ) -> String {
-    let translated = way.translated(uri, Field::ReferTo);
-    let at = Listener { advertise_host: contact_host(way.to, at), ..at.clone() };
+    let translated = crossing.translated(uri, Field::ReferTo);
+    let at = Listener { advertise_host: contact_host(crossing.to, at), ..at.clone() };
     let uri = or_written(translated.as_deref(), uri);
     // An address may be our own Contact, to which the transferred call has to come.
-    if let Some(host) = ims::host_of(uri, way.from, way.to)
+    if let Some(host) = ims::host_of(uri, crossing.from, crossing.to)
         && uri.is_sip()
         && uri.ip().is_none()
     {
         let user = bare_user(uri.user().unwrap_or(""), uri.is_phone());
-        return refer_to(&ims::public_uri(uri, &user, &host, &way.to.dialect), replaces, more);
+        return refer_to(&ims::public_uri(uri, &user, &host, &crossing.to.dialect), replaces, more);
     }
-    refer_to(&AtOurs { uri, at: &at, dialect: &way.to.dialect }, replaces, more)
+    refer_to(&AtOurs { uri, at: &at, dialect: &crossing.to.dialect }, replaces, more)
 }
 
 /// Writes Refer-To with the address of our Contact. The transferred call then comes to the listener
@@ -98,16 +98,19 @@ impl fmt::Display for AtOurs<'_> {
 
 /// The Referred-By of a REFER for the other side, unless the referrer withholds its identity from
 /// it.
-pub(crate) fn referred_by(message: &Message, way: &Crossing<'_>) -> Option<(HeaderName, String)> {
+pub(crate) fn referred_by(
+    message: &Message,
+    crossing: &Crossing<'_>,
+) -> Option<(HeaderName, String)> {
     let header = message.headers().find(|header| header.id == HeaderName::ReferredBy)?;
     let value = NameAddr::from_value(header.value).ok()?;
-    if !way.passes(message, &header) {
+    if !crossing.passes(message, &header) {
         return None;
     }
     let uri = value.uri().ok()?;
-    let translated = way.translated(uri, Field::Diversion);
+    let translated = crossing.translated(uri, Field::Diversion);
     let uri = or_written(translated.as_deref(), uri);
-    let shown = way.shown(uri, uri.user());
+    let shown = crossing.shown(uri, uri.user());
     let blank = if value.display_raw.is_empty() { "" } else { " " };
     Some((HeaderName::ReferredBy, format!("{}{blank}<{shown}>", value.display_raw)))
 }

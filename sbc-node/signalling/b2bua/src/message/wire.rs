@@ -309,12 +309,12 @@ impl<'a> HopUri<'a> {
         let mut transport = None;
         let mut maddr = None;
         for (name, value) in uri.params().iter() {
-            let place = match name.len() {
+            let slot = match name.len() {
                 9 if name.eq_ignore_ascii_case("transport") => &mut transport,
                 5 if name.eq_ignore_ascii_case("maddr") => &mut maddr,
                 _ => continue,
             };
-            place.get_or_insert(value.unwrap_or(""));
+            slot.get_or_insert(value.unwrap_or(""));
         }
         let transport = match transport {
             Some(token) => Some(transport_of(token)?),

@@ -126,7 +126,7 @@ impl Media {
         Ok(())
     }
 
-    /// Revises our SDPs where the legs disagree after an answer, and gives the relay its orders.
+    /// Revises our SDPs where the legs disagree after an answer, and gives the relay its settings.
     pub(super) fn align(&mut self, cx: &mut Cx<'_>, legs: &mut Answering<'_>, former: &Former) {
         legs.other.sdp.remember();
         self.revise_both(cx, legs, former);
@@ -188,10 +188,10 @@ impl Media {
                     revision = Some(Revision::Passed);
                 }
             }
-            if let Some(way) = new_direction(&near, index, was.as_ref()) {
-                let way = direction_for(legs.other, to_far, way);
-                if far.our_direction(index) != Some(way) {
-                    to_far.set_direction(way);
+            if let Some(direction) = new_direction(&near, index, was.as_ref()) {
+                let direction = direction_for(legs.other, to_far, direction);
+                if far.our_direction(index) != Some(direction) {
+                    to_far.set_direction(direction);
                 }
             }
             let is_convertible = !is_end_to_end && formats::is_convertible(answered, other);
@@ -287,18 +287,19 @@ fn remove_unshared_events(ours: &mut sdp::Media<'_>, own: Stream<'_, '_>, other:
 /// The direction of an answered stream, if the peer has changed it and our offer left it the choice.
 fn new_direction(leg: &LegSdp<'_>, index: usize, before: Option<&Sdp<'_>>) -> Option<Direction> {
     let was = before.and_then(|before| before.stream(index)).map(|stream| stream.direction);
-    let way = leg.their_direction(index)?;
-    (leg.our_direction(index) == Some(Direction::SendRecv) && was != Some(way)).then_some(way)
+    let direction = leg.their_direction(index)?;
+    (leg.our_direction(index) == Some(Direction::SendRecv) && was != Some(direction))
+        .then_some(direction)
 }
 
 /// A direction as the trunk of `leg` wants it.
-fn direction_for(leg: &Leg, media: &sdp::Media<'_>, way: Direction) -> Direction {
-    match way {
-        Direction::SendRecv => way,
+fn direction_for(leg: &Leg, media: &sdp::Media<'_>, direction: Direction) -> Direction {
+    match direction {
+        Direction::SendRecv => direction,
         Direction::Inactive => hold_music::held(leg, media),
         Direction::SendOnly | Direction::RecvOnly => match leg.trunk.config.hold {
             Hold::Inactive => Direction::Inactive,
-            Hold::Pass => way,
+            Hold::Pass => direction,
         },
     }
 }

@@ -174,7 +174,7 @@ impl Media {
         let is_plain = |media: &crate::sdp::Media<'_>| {
             !media.may_be_secured() && (media.kind() != StreamKind::Audio || media.is_narrowband())
         };
-        let is_plain = self.ordered.is_none()
+        let is_plain = self.applied_basis.is_none()
             && offer.as_ref().is_some_and(|offer| offer.is_plain)
             && sdp.media().iter().all(is_plain);
         let mut rewrite = Rewrite::default();
@@ -220,7 +220,7 @@ impl Media {
                 endpoints.push(Endpoints { index, writer, reader, mux });
                 // A call that begins on hold needs our RTCP too.
                 if stream.direction != Direction::SendRecv {
-                    self.ordered.get_or_insert_default();
+                    self.applied_basis.get_or_insert_default();
                 }
             } else if transports.contains(&Some(index)) {
                 ended_transports.push(index);

@@ -4,8 +4,8 @@ use super::passing::{Passing, Role};
 use crate::sdp::{Direction, Sdp};
 
 /// The part of a direction that an answer to `asked` may have (RFC 3264 §6.1).
-pub(super) fn answering(way: Direction, asked: Direction) -> Direction {
-    Direction::new(way.sends() && asked.receives(), way.receives() && asked.sends())
+pub(super) fn answering(direction: Direction, asked: Direction) -> Direction {
+    Direction::new(direction.sends() && asked.receives(), direction.receives() && asked.sends())
 }
 
 /// Keeps a hold of the other side out of a fixed session, because nothing could take it back.
@@ -19,12 +19,12 @@ pub(super) fn set_directions(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
         let stream = sdp.stream(index).filter(|stream| stream.active && stream.protocol.is_rtp());
         let Some(written) = stream.map(|stream| stream.direction) else { continue };
         let asked = offer.as_ref().and_then(|offer| offer.stream(index));
-        let way = if p.reader.sdp.is_fixed() { Direction::SendRecv } else { written };
-        let way = asked.map_or(way, |asked| answering(way, asked.direction));
-        if way != written
+        let direction = if p.reader.sdp.is_fixed() { Direction::SendRecv } else { written };
+        let direction = asked.map_or(direction, |asked| answering(direction, asked.direction));
+        if direction != written
             && let Some(media) = sdp.media_mut().get_mut(index)
         {
-            media.set_direction(way);
+            media.set_direction(direction);
         }
     }
 }

@@ -222,17 +222,19 @@ pub(crate) fn offer(
     cx: &mut Cx<'_>,
     (index, kind): (usize, StreamKind),
     offered: &Security,
-    way: &OfferPath<'_, '_>,
+    offer_path: &OfferPath<'_, '_>,
     ice: &mut Option<Credentials>,
 ) -> Result<Option<Box<Security>>, Refusal> {
-    let scheme = accepted(way.demanded, offered)?;
-    let former = way.reader_sdp.local(index).or_else(|| way.reader_sdp.of_placeholder(index));
-    let passed = former.as_ref().is_some_and(|ours| way.passed(index, ours));
-    let had = way.reader.sdp.history().encryption.of(kind);
-    let follows_writer = matches!(to_offer(way.reader), None | Some(MediaSecurity::EndToEnd));
+    let scheme = accepted(offer_path.demanded, offered)?;
+    let former =
+        offer_path.reader_sdp.local(index).or_else(|| offer_path.reader_sdp.of_placeholder(index));
+    let passed = former.as_ref().is_some_and(|ours| offer_path.passed(index, ours));
+    let had = offer_path.reader.sdp.history().encryption.of(kind);
+    let follows_writer =
+        matches!(to_offer(offer_path.reader), None | Some(MediaSecurity::EndToEnd));
     // A stream without keys gets none on a trunk that allows no SRTP.
     let had_keys = former.as_ref().is_some_and(|ours| !ours.keys.is_empty());
-    let takes_keys = had_keys || to_offer(way.reader) != Some(MediaSecurity::Plain);
+    let takes_keys = had_keys || to_offer(offer_path.reader) != Some(MediaSecurity::Plain);
     // `None` lets the writer's protection, with its keys, pass to the reader. `Some` is what the SBC itself
     // offers instead.
     let wanted = match &former {
@@ -242,16 +244,21 @@ pub(crate) fn offer(
         }
         Some(former) => Some(in_force(former)),
         // A stream that comes back has the encryption that it had, unless the keys pass from end to end.
-        None if had != Scheme::Plain && follows_writer => match (had, wanted(way, scheme)?) {
-            (Scheme::Sdes, None) if scheme == Scheme::Sdes => None,
-            (Scheme::Dtls, _) => Some(MediaSecurity::Dtls),
-            (Scheme::Sdes | Scheme::Plain, _) => Some(MediaSecurity::Sdes),
-        },
+        None if had != Scheme::Plain && follows_writer => {
+            match (had, wanted(offer_path, scheme)?) {
+                (Scheme::Sdes, None) if scheme == Scheme::Sdes => None,
+                (Scheme::Dtls, _) => Some(MediaSecurity::Dtls),
+                (Scheme::Sdes | Scheme::Plain, _) => Some(MediaSecurity::Sdes),
+            }
+        }
         // RFC 8643: SRTP keys in an offer of plain RTP would encrypt the stream end to end.
-        None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.terminates_srtp() => {
+        None if scheme == Scheme::Plain
+            && !offered.keys.is_empty()
+            && offer_path.terminates_srtp() =>
+        {
             Some(MediaSecurity::Optional)
         }
-        None => wanted(way, scheme)?,
+        None => wanted(offer_path, scheme)?,
     };
     let Some(wanted) = wanted else { return Ok(None) };
     // The SBC terminates the writer's encryption, so it needs a key or fingerprint that it can use.
@@ -264,17 +271,23 @@ pub(crate) fn offer(
     }
     // Keys that have passed end to end belong to the writer, and must not be reused as ours.
     let former = if passed { None } else { former };
-    let ours = offered_by_us(cx, wanted, former.as_ref(), (way.reader, index), ice)?;
+    let ours = offered_by_us(cx, wanted, former.as_ref(), (offer_path.reader, index), ice)?;
     Ok(Some(Box::new(ours)))
 }
 
 /// Checks a stream that is not RTP: fax, BFCP and others. We can encrypt only RTP, so neither an encrypted
 /// trunk nor a leg with encrypted audio gets such a stream, unless its endpoints encrypt it.
-pub(crate) fn offer_other(media: &Media<'_>, way: &OfferPath<'_, '_>) -> Result<(), Refusal> {
+pub(crate) fn offer_other(
+    media: &Media<'_>,
+    offer_path: &OfferPath<'_, '_>,
+) -> Result<(), Refusal> {
     if media.is_raw_dtls() {
         return Ok(());
     }
-    if must_encrypt(way.demanded) || must_encrypt(to_offer(way.reader)) || way.encrypts() {
+    if must_encrypt(offer_path.demanded)
+        || must_encrypt(to_offer(offer_path.reader))
+        || offer_path.encrypts()
+    {
         return Err(refuse("Stream Cannot Be Encrypted"));
     }
     Ok(())
@@ -317,16 +330,19 @@ fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, R
 
 /// The protection that the SBC offers the reader for a new stream with the writer's `scheme`; `None` if the
 /// writer's protection passes unchanged.
-fn wanted(way: &OfferPath<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Refusal> {
+fn wanted(
+    offer_path: &OfferPath<'_, '_>,
+    scheme: Scheme,
+) -> Result<Option<MediaSecurity>, Refusal> {
     // The writer's trunk has a setting that makes the SBC terminate SRTP on that leg.
-    let ends = !matches!(way.demanded, None | Some(MediaSecurity::EndToEnd));
-    match (to_offer(way.reader), scheme) {
+    let ends = !matches!(offer_path.demanded, None | Some(MediaSecurity::EndToEnd));
+    match (to_offer(offer_path.reader), scheme) {
         (Some(MediaSecurity::EndToEnd), Scheme::Dtls) => {
             Err(refuse("DTLS Does Not Pass End To End"))
         }
         (None | Some(MediaSecurity::EndToEnd), Scheme::Plain) => Ok(None),
         (Some(MediaSecurity::EndToEnd), Scheme::Sdes) => Ok(None),
-        (None, Scheme::Sdes) if way.terminates_srtp() => Ok(Some(MediaSecurity::Sdes)),
+        (None, Scheme::Sdes) if offer_path.terminates_srtp() => Ok(Some(MediaSecurity::Sdes)),
         (None, Scheme::Sdes) if !ends => Ok(None),
         (None, Scheme::Sdes | Scheme::Dtls) => Ok(Some(MediaSecurity::Plain)),
         (Some(to), _) => Ok(Some(to)),

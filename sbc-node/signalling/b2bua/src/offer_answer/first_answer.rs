@@ -51,7 +51,7 @@ enum Difference {
 impl Media {
     pub(crate) fn one_dialog_chosen(&mut self) {
         self.has_one_dialog = true;
-        self.ordered.get_or_insert_default();
+        self.applied_basis.get_or_insert_default();
     }
 
     fn keeps_answer_of(&self, a: &Leg) -> bool {
@@ -155,8 +155,11 @@ fn difference(a: &LegSdp<'_>, b: &LegSdp<'_>, wanted: &Sdp<'_>) -> Difference {
         if old.port() == 0 && new.port() == 0 {
             return Some(Difference::Nothing);
         }
-        let way = |sdp: &Sdp<'_>| sdp.stream(index).map(|it| (it.active, it.rtp, it.direction));
-        if way(known) != way(wanted) || !old.attributes("crypto").eq(new.attributes("crypto")) {
+        let direction =
+            |sdp: &Sdp<'_>| sdp.stream(index).map(|it| (it.active, it.rtp, it.direction));
+        if direction(known) != direction(wanted)
+            || !old.attributes("crypto").eq(new.attributes("crypto"))
+        {
             return None;
         }
         if old.formats().eq(new.formats()) {

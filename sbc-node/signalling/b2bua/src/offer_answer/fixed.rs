@@ -20,7 +20,7 @@ use super::passing::{
     NO_ACCEPTABLE_MEDIA, NO_COMMON_CODEC, Refusal, Securities, apply_codecs, not_acceptable,
 };
 use super::streams::remote_of;
-use super::transfer::{audio_place, set_codecs};
+use super::transfer::{audio_position, set_codecs};
 use super::{formats, msrp, payload_types, preconditions, stated_bandwidth, transcode};
 use crate::call::{FormerSecurity, Leg, StreamState, fit_answer};
 use crate::env::Cx;
@@ -82,10 +82,10 @@ fn offer_again(leg: &mut Leg, far: &LegSdp<'_>) -> Option<Bytes> {
     let mut offer = near.ours()?.clone();
     keep_declined(&mut offer, near.theirs()?);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
-        let way = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
-        let way = way.unwrap_or(Direction::SendRecv);
-        if media.port() != 0 && near.our_direction(index) != Some(way) {
-            media.set_direction(way);
+        let direction = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
+        let direction = direction.unwrap_or(Direction::SendRecv);
+        if media.port() != 0 && near.our_direction(index) != Some(direction) {
+            media.set_direction(direction);
         }
     }
     if leg.trunk.config.hold == Hold::Inactive {
@@ -107,7 +107,7 @@ impl Media {
         let is_live = |index: &usize| {
             sdps.stream(*index).is_some_and(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0)
         };
-        let index = audio_place(&leg.sdp).or_else(|| (0..MAX_STREAMS).find(is_live));
+        let index = audio_position(&leg.sdp).or_else(|| (0..MAX_STREAMS).find(is_live));
         let Some(index) = index else { return false };
         let known = sdps.ours().and_then(|ours| ours.stream(index)?.rtp);
         let local = self.streams.get(index).and_then(|stream| stream.of(side).local);
@@ -154,10 +154,10 @@ impl Media {
                 payload_types::keep_meanings(&leg.sdp, index, media, true);
             }
             // The direction is limited by what the fixed peer has agreed to, and by the offer.
-            let way = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
-            let way = answering(way.unwrap_or(Direction::SendRecv), stream.direction);
-            if near.our_direction(index) != Some(way) {
-                media.set_direction(way);
+            let direction = if leg.sdp.is_fixed() { None } else { agreed_direction(far, index) };
+            let direction = answering(direction.unwrap_or(Direction::SendRecv), stream.direction);
+            if near.our_direction(index) != Some(direction) {
+                media.set_direction(direction);
             }
             let security = own_security(cx, leg, near, &asked, index)?;
             let by_checks = security.as_ref().is_some_and(|ours| ours.ice.is_some());

@@ -258,9 +258,9 @@ pub(super) fn narrowed(known: &Bytes, offer: &[u8]) -> Option<Bytes> {
     let streams = former.streams().zip(offer.streams()).zip(offer.media());
     for (media, ((had, asked), offered)) in answer.media_mut().iter_mut().zip(streams) {
         let sends = had.direction.sends() && asked.direction.receives();
-        let way = Direction::new(sends, had.direction.receives() && asked.direction.sends());
-        if way != had.direction {
-            media.set_direction(way);
+        let direction = Direction::new(sends, had.direction.receives() && asked.direction.sends());
+        if direction != had.direction {
+            media.set_direction(direction);
         }
         if offered.events().is_empty() {
             media.remove_events();

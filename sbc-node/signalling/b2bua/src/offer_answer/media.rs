@@ -4,7 +4,7 @@ use media_crypto::ice::Credentials;
 use smallvec::SmallVec;
 
 use crate::call::{
-    CallBandwidth, DirectState, MsrpState, OrderBasis, Review, Round, Services, SideServices,
+    CallBandwidth, DirectState, MsrpState, Review, Round, Services, SettingsBasis, SideServices,
     StreamState, Taps,
 };
 use crate::contract::RecordingState;
@@ -33,9 +33,9 @@ pub(crate) struct Media {
     pub(super) fork: u8,
     /// An offer of another fork has been tried since that answer, so the session may have parts of both.
     pub(super) mixes_forks: bool,
-    /// The state of the call when the relay last got its orders. `None` as long as the call has
+    /// The state of the call when the relay last got its settings. `None` as long as the call has
     /// needed none, as most calls never do.
-    pub(super) ordered: Option<OrderBasis>,
+    pub(super) applied_basis: Option<SettingsBasis>,
     pub(super) services: Option<Box<Services>>,
     pub(super) direct: DirectState,
     /// `None` unless a trunk of the call has a limit.
@@ -64,7 +64,7 @@ impl Media {
             taps: None,
             fork: 0,
             mixes_forks: false,
-            ordered: None,
+            applied_basis: None,
             services: None,
             direct: DirectState::default(),
             bandwidth: None,
@@ -84,9 +84,9 @@ impl Media {
         self.open
     }
 
-    /// Whether the relay has needed no orders so far.
+    /// Whether the relay has needed no settings so far.
     pub(crate) fn is_plain(&self) -> bool {
-        self.ordered.is_none()
+        self.applied_basis.is_none()
     }
 
     pub(crate) fn streams(&self) -> &[StreamState] {
@@ -133,7 +133,7 @@ impl Media {
         self.taps.as_deref()
     }
 
-    /// The relay's next orders copy the audio to these destinations.
+    /// The relay's next settings copy the audio to these destinations.
     pub(crate) fn taps_changed(&mut self, taps: Option<Box<Taps>>) {
         self.taps = taps;
     }

@@ -15,12 +15,12 @@
 //! | `stated_bandwidth.rs`, `bit_rates.rs` | the `b=` lines that we write and obey |
 //! | `early_gate.rs` | the directions in which media may flow before the answer |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
-//! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
+//! | `msrp.rs` | streams of text and files: their SDP, and the settings for their relay |
 //! | `fixed.rs`, `directions.rs` | the session of a peer that takes no re-INVITE |
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
-//! | `orders.rs`, `protections.rs`, `formats.rs`, `processing.rs` | the relay's orders, and when it gets them |
+//! | `settings.rs`, `protections.rs`, `formats.rs`, `processing.rs` | the relay's settings, and when it gets them |
 //! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 //! | `media.rs` | the state of all these |
 
@@ -49,7 +49,6 @@ pub(super) mod in_dialog;
 mod media;
 pub(super) mod msrp;
 pub(super) mod offer;
-pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
 pub(super) mod payload_types;
@@ -61,6 +60,7 @@ mod protections;
 pub(super) mod release;
 mod review;
 mod rollback;
+pub(super) mod settings;
 mod stated_bandwidth;
 pub(super) mod streams;
 pub(super) mod transcode;

@@ -1,5 +1,5 @@
 //! MSRP streams (RFC 4975). The SBC is the MSRP endpoint of each leg, at the TCP port that has the number
-//! of the stream's RTP port. So ports, takeovers and transfers need nothing of their own, and the orders for
+//! of the stream's RTP port. So ports, takeovers and transfers need nothing of their own, and the settings for
 //! the relay follow from the SDPs in force.
 
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ impl Media {
             let Some(media) = media.filter(|m| m.port() != 0 && m.protocol().is_msrp()) else {
                 continue;
             };
-            let is_running = self.msrp.as_ref().is_some_and(|msrp| !msrp.orders.is_empty());
+            let is_running = self.msrp.as_ref().is_some_and(|msrp| !msrp.settings.is_empty());
             let has_room = cx.anchor.msrp_terms().is_some_and(|terms| terms.has_room || is_running);
             if !has_room || !end.is_some_and(|end| end.is_tls || needs_tls(writer) != Some(true)) {
                 media.reject();
@@ -131,8 +131,8 @@ impl Media {
         }
     }
 
-    /// Gives the relay of MSRP its orders, if they have changed.
-    pub(crate) fn order_msrp(&mut self, cx: &mut Cx<'_>, a: &Leg, phase: &Phase) {
+    /// Gives the relay of MSRP its settings, if they have changed.
+    pub(crate) fn configure_msrp(&mut self, cx: &mut Cx<'_>, a: &Leg, phase: &Phase) {
         let may_have = self.streams.iter().any(|stream| stream.kind == StreamKind::Application);
         if !self.open || !(may_have || self.msrp.is_some()) {
             return;
@@ -143,18 +143,18 @@ impl Media {
             Phase::Up(_) | Phase::Ending(_) => None,
         };
         let b = phase.b_at(self.fork).or_else(called);
-        let mut orders = Vec::new();
+        let mut settings = Vec::new();
         for (index, stream) in self.streams.iter().enumerate() {
             let sides = [(Side::A, Some(a)), (Side::B, b)]
                 .map(|(side, leg)| self.msrp_side(cx, (index, stream), side, leg?));
             if sides.iter().any(Option::is_some) {
-                orders.push(MsrpStream { index, sides });
+                settings.push(MsrpStream { index, sides });
             }
         }
-        let known = &mut self.msrp.get_or_insert_default().orders;
-        if *known != orders {
-            cx.anchor.relay_msrp(self.id, &orders);
-            *known = orders;
+        let known = &mut self.msrp.get_or_insert_default().settings;
+        if *known != settings {
+            cx.anchor.relay_msrp(self.id, &settings);
+            *known = settings;
         }
     }
 

@@ -65,8 +65,8 @@ fn pad(offer: &mut Sdp<'_>, reader: &Leg, streams: &[StreamState]) -> bool {
 /// Gives an SDP as many streams as `known` has. The added ones are declined.
 pub(super) fn pad_to(offer: &mut Sdp<'_>, known: &Sdp<'_>) {
     let mut all = known.clone();
-    for (place, media) in all.media_mut().iter_mut().zip(offer.media()) {
-        place.clone_from(media);
+    for (slot, media) in all.media_mut().iter_mut().zip(offer.media()) {
+        slot.clone_from(media);
     }
     offer.fit(&all);
 }
@@ -178,7 +178,7 @@ impl Media {
         let is_usual = is_first && is_unprotected && has_usual_events && !self.has_one_dialog;
         // Targets share their ports, so an unusual offer to one counts for the answers of all.
         if !is_usual || processing::may_convert(p.writer, p.reader) {
-            self.ordered.get_or_insert_default();
+            self.applied_basis.get_or_insert_default();
         }
         let is_plain = is_usual && p.role == Role::Offer;
         let offer = Offer { from: p.from, lines, is_plain, is_padded, is_guess };
@@ -273,7 +273,7 @@ impl Media {
         // In a click-to-dial the SBC stands in for a caller that has no session.
         let is_for_nobody = p.writer.sdp.is_stand_in() && p.writer.sdp.local().is_none();
         let is_ours = p.role == Role::OurOffer || is_for_nobody;
-        let way = OfferPath {
+        let offer_path = OfferPath {
             // The protection demanded of the writer does not matter if the offer is ours.
             demanded: if is_ours { None } else { demand::demanded(p.writer) },
             // The target of a transfer cannot know the transferee's rollover counter (RFC 4568
@@ -292,7 +292,8 @@ impl Media {
             let security = match sdp.security(index).zip(sdp.media().get(index)) {
                 Some((offered, media)) => {
                     let line = (index, media.kind());
-                    let security = encryption::offer(cx, line, &offered, &way, &mut self.ice);
+                    let security =
+                        encryption::offer(cx, line, &offered, &offer_path, &mut self.ice);
                     answer.before = FormerSecurity::new(&writer_sdp, &offered, index);
                     if let Ok(Some(_)) = &security {
                         let former = writer_sdp.local(index);
@@ -303,7 +304,7 @@ impl Media {
                 }
                 None => match sdp.media().get(index).filter(|media| media.port() != 0) {
                     Some(media) if media.protocol().is_msrp() => Ok(None),
-                    Some(media) => encryption::offer_other(media, &way).map(|()| None),
+                    Some(media) => encryption::offer_other(media, &offer_path).map(|()| None),
                     None => Ok(None),
                 },
             };

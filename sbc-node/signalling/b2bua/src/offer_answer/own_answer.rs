@@ -113,7 +113,7 @@ pub(super) struct OwnAnswer<'s> {
     /// The offer with the codecs that its trunk allows.
     pub(super) asked: Sdp<'s>,
     pub(super) sdp: Sdp<'s>,
-    /// The place of the accepted stream.
+    /// The position of the accepted stream.
     pub(super) index: usize,
 }
 
@@ -130,9 +130,9 @@ impl<'s> OwnAnswer<'s> {
         })
     }
 
-    /// Accepts the audio stream at a place that was chosen before.
-    pub(super) fn at(offer: &'s Bytes, leg: &Leg, place: u8) -> Result<Self, Refusal> {
-        Self::choose(offer, leg, |_, _| true, |_, index| index == usize::from(place))
+    /// Accepts the audio stream at a position that was chosen before.
+    pub(super) fn at(offer: &'s Bytes, leg: &Leg, position: u8) -> Result<Self, Refusal> {
+        Self::choose(offer, leg, |_, _| true, |_, index| index == usize::from(position))
     }
 
     /// Gives the accepted stream one codec, and telephone events.
@@ -278,9 +278,9 @@ fn narrow_to(sdp: &mut Sdp<'_>, asked: &Sdp<'_>, [leg, other]: &[LegSdp<'_>; 2])
             continue;
         }
         let sends = ours.sends() && theirs.direction.receives();
-        let way = Direction::new(sends, ours.receives() && theirs.direction.sends());
-        if way != ours {
-            media.set_direction(way);
+        let direction = Direction::new(sends, ours.receives() && theirs.direction.sends());
+        if direction != ours {
+            media.set_direction(direction);
         }
         // The fax gateway stays with its codec, whatever else the new offer has.
         if let (Some(audio), Some(t38)) = (leg.stream(index), other.stream(index))

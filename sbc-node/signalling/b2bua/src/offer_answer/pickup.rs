@@ -17,14 +17,14 @@ use crate::env::Cx;
 use crate::media::{Remote, Side};
 use crate::sdp::{self, Direction, Sdp};
 
-/// The offers of caller and picker, with their audio in the same place.
+/// The offers of caller and picker, with their audio in the same position.
 pub(crate) struct Offers {
     of_caller: Bytes,
     of_picker: Bytes,
-    place: u8,
+    position: u8,
     /// Otherwise `of_caller` is our own.
     has_caller_offered: bool,
-    /// The side whose `m=` lines were swapped for that, and their places.
+    /// The side whose `m=` lines were swapped for that, and their positions.
     swapped: Option<(Side, [u8; 2])>,
 }
 
@@ -38,29 +38,29 @@ impl Offers {
             Some(offer) => offer,
             None => offer_for_caller(a, (b, &of_picker))?,
         };
-        let place = |offer: &Bytes, leg: &Leg| {
+        let position = |offer: &Bytes, leg: &Leg| {
             let index = OwnAnswer::without_formats(offer, leg, |_, _| true)?.index;
             u8::try_from(index).map_err(|_| not_acceptable(""))
         };
-        let of_a = if has_caller_offered { place(&of_caller, a)? } else { 0 };
-        let places = [of_a, place(&of_picker, b)?];
+        let of_a = if has_caller_offered { position(&of_caller, a)? } else { 0 };
+        let positions = [of_a, position(&of_picker, b)?];
         let offers =
-            Offers { of_caller, of_picker, place: of_a, has_caller_offered, swapped: None };
+            Offers { of_caller, of_picker, position: of_a, has_caller_offered, swapped: None };
         // The relay pairs streams by their `m=` index. If the audio is at different indexes, reorder the
         // picker's lines, or else the caller's.
-        if places[0] == places[1] {
+        if positions[0] == positions[1] {
             return Ok(offers);
         }
-        if let Some(of_picker) = swap_sections(&offers.of_picker, places) {
-            return Ok(Offers { of_picker, swapped: Some((Side::B, places)), ..offers });
+        if let Some(of_picker) = swap_sections(&offers.of_picker, positions) {
+            return Ok(Offers { of_picker, swapped: Some((Side::B, positions)), ..offers });
         }
-        // A transferee and a fixed session keep their ports, which belong to the places of their streams.
+        // A transferee and a fixed session keep their ports, which belong to the positions of their streams.
         let keeps_ports = a.sdp.is_stand_in() || (a.sdp.is_fixed() && a.sdp.is_agreed());
-        match swap_sections(&offers.of_caller, places) {
+        match swap_sections(&offers.of_caller, positions) {
             Some(of_caller) if !keeps_ports => Ok(Offers {
                 of_caller,
-                place: places[1],
-                swapped: Some((Side::A, places)),
+                position: positions[1],
+                swapped: Some((Side::A, positions)),
                 ..offers
             }),
             Some(_) | None => Err(not_acceptable("")),
@@ -106,8 +106,8 @@ impl Media {
         (a, b): (&Leg, &Leg),
         offers: &'s Offers,
     ) -> Result<Answers<'s>, Refusal> {
-        let mut caller = OwnAnswer::at(&offers.of_caller, a, offers.place)?;
-        let mut picker = OwnAnswer::at(&offers.of_picker, b, offers.place)?;
+        let mut caller = OwnAnswer::at(&offers.of_caller, a, offers.position)?;
+        let mut picker = OwnAnswer::at(&offers.of_picker, b, offers.position)?;
         if !cx.env.config.calls.anchor_media {
             return Err(not_acceptable(""));
         }
@@ -147,13 +147,13 @@ impl Media {
         let first = self.first_answer(a);
         let mut first = if offers.has_caller_offered { first } else { None };
         match offers.swapped {
-            Some((Side::A, places)) => {
-                a.sdp.swap_lines(places);
+            Some((Side::A, positions)) => {
+                a.sdp.swap_lines(positions);
                 if let Some(first) = &mut first {
-                    first.swap_lines(places);
+                    first.swap_lines(positions);
                 }
             }
-            Some((Side::B, places)) => b.sdp.swap_lines(places),
+            Some((Side::B, positions)) => b.sdp.swap_lines(positions),
             None => {}
         }
         let index = picker.index;

@@ -42,9 +42,9 @@ fn activated(first: &[u8], last: &[u8], is_met: bool) -> Option<Bytes> {
         let mut candidates = last.streams().nth(index).into_iter().chain(last.streams());
         let Some(is) = candidates.find(|it| it.active && it.kind == was.kind) else { continue };
         let sends = was.direction.sends() || is.direction.sends();
-        let way = Direction::new(sends, was.direction.receives() || is.direction.receives());
-        if way != was.direction {
-            media.set_direction(way);
+        let direction = Direction::new(sends, was.direction.receives() || is.direction.receives());
+        if direction != was.direction {
+            media.set_direction(direction);
         }
         if is_met {
             media.set_preconditions(&table.with_writer_ready());

@@ -1,14 +1,14 @@
 //! Gives the relay the processing of a call's audio, after each event that may have changed it.
 //!
-//! `orders.rs` computes it from the SDP in force, the trunks and the call's services.
+//! `settings.rs` computes it from the SDP in force, the trunks and the call's services.
 
 use media_types::{DtmfUse, OwnRtcp};
 
 use super::encryption::LegSdp;
 use super::fax;
 use super::media::Media;
-use super::orders::{AudioServices, SideWishes, relay_orders};
-use crate::call::{Facts, Leg, OrderBasis, Phase};
+use super::settings::{AudioServices, SideRequests, relay_settings};
+use crate::call::{Facts, Leg, Phase, SettingsBasis};
 use crate::env::Cx;
 use crate::media::{Play, PlayMode, Processing, Side, Transcoding};
 
@@ -77,18 +77,18 @@ impl Media {
         let b = phase.b_at(self.fork);
         let is_served = self.services.is_some() || self.may_be_recorded;
         let reads_audio = is_served || self.may_renumber() || b.is_some_and(|b| may_convert(a, b));
-        if self.ordered.is_none() && !reads_audio {
+        if self.applied_basis.is_none() && !reads_audio {
             return;
         }
-        let basis = OrderBasis {
+        let basis = SettingsBasis {
             revisions: [a.sdp.revision(), b.map_or(0, |b| b.sdp.revision())],
             is_volatile: is_served || phase.transfer().is_some(),
             is_answered: phase.up().is_some(),
             is_direct: self.direct.is_on,
         };
-        // The orders follow from the SDPs, unless services, a recording or a transfer can change them at any
+        // The settings follow from the SDPs, unless services, a recording or a transfer can change them at any
         // time.
-        if self.ordered == Some(basis) && !basis.is_volatile {
+        if self.applied_basis == Some(basis) && !basis.is_volatile {
             return;
         }
         // A transferee may have stayed on hold, so that only the target has had two-way audio.
@@ -99,14 +99,14 @@ impl Media {
                 && phase.up().is_some(),
             is_answered: basis.is_answered,
             sides: [(Side::A, Some(a)), (Side::B, b)]
-                .map(|(side, leg)| wishes(self, phase, facts, (side, leg), was_two_way)),
+                .map(|(side, leg)| side_requests(self, phase, facts, (side, leg), was_two_way)),
             taps: self.taps.as_deref(),
         };
         let sdps = [a.sdp.in_force(), b.map(|b| b.sdp.in_force()).unwrap_or_default()];
-        let all = relay_orders(&sdps.map(LegSdp::of), self.streams.len(), &services);
-        self.ordered = Some(basis);
-        for (index, orders) in all.into_iter().enumerate() {
-            for (side, mut processing) in Side::BOTH.into_iter().zip(orders.processings) {
+        let all = relay_settings(&sdps.map(LegSdp::of), self.streams.len(), &services);
+        self.applied_basis = Some(basis);
+        for (index, settings) in all.into_iter().enumerate() {
+            for (side, mut processing) in Side::BOTH.into_iter().zip(settings.processings) {
                 // RFC 3960 §3.2: a caller that gets packets stops its own ringback tone.
                 if !basis.is_answered {
                     processing.keepalive = None;
@@ -118,14 +118,14 @@ impl Media {
 }
 
 /// The audio services that one side needs now: DTMF handling, a prompt, ringback and music on hold.
-fn wishes<'c>(
+fn side_requests<'c>(
     media: &Media,
     phase: &Phase,
     facts: &Facts,
     (side, leg): (Side, Option<&'c Leg>),
     was_two_way: bool,
-) -> SideWishes<'c> {
-    let Some(leg) = leg else { return SideWishes::default() };
+) -> SideRequests<'c> {
+    let Some(leg) = leg else { return SideRequests::default() };
     let policy = &leg.trunk.config.audio;
     let services = media.services(side);
     let dtmf_use = match services {
@@ -151,7 +151,7 @@ fn wishes<'c>(
         play = play.or_else(|| hold_music.clone());
     }
     let takes_rtcp = !media.direct.is_on && !leg.sdp.is_stand_in();
-    SideWishes { policy: Some(policy), dtmf_use, play, hold_music, takes_rtcp }
+    SideRequests { policy: Some(policy), dtmf_use, play, hold_music, takes_rtcp }
 }
 
 /// Whether the relay may have to read the audio between two legs. The SBC then terminates

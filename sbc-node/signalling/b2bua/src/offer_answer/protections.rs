@@ -9,7 +9,7 @@ use crate::media::{Encryption, Keys, Protection};
 /// The protection of stream `index` on legs A and B: keys and ICE, its BUNDLE group and its video formats.
 pub(super) fn protections([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Protection; 2] {
     let mut both = encryption::protections(a, b, index);
-    // A stream that passes unchanged may enter the kernel, and must get no further orders.
+    // A stream that passes unchanged may enter the kernel, and must get no further settings.
     if both != <[Protection; 2]>::default() {
         for (protection, (leg, other)) in both.iter_mut().zip([(a, b), (b, a)]) {
             protection.bundle = bundle::terms(leg, index);
@@ -24,7 +24,7 @@ impl Media {
     pub(crate) fn encryptions(&self, a: &Leg, b: Option<&Leg>) -> Vec<[Encryption; 2]> {
         let Some(b) = b else { return Vec::new() };
         let streams = &self.streams;
-        // The relay has orders for every call with more than plain RTP.
+        // The relay has settings for every call with more than plain RTP.
         if self.is_plain() {
             return vec![[Encryption::None; 2]; streams.len()];
         }

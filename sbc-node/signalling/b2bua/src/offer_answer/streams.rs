@@ -7,10 +7,10 @@ use smallvec::SmallVec;
 
 use super::encryption::LegSdp;
 use super::media::Media;
-use super::orders::{AudioServices, relay_orders};
 use super::passing::{Refusal, Rewrite, Securities};
 use super::protections::protections;
-use crate::call::{Leg, OrderBasis, StreamSide, StreamState};
+use super::settings::{AudioServices, relay_settings};
+use crate::call::{Leg, SettingsBasis, StreamSide, StreamState};
 use crate::contract::{note_encryptions, note_transcodings};
 use crate::env::Cx;
 use crate::media::{
@@ -41,10 +41,10 @@ impl Media {
             stats.clear();
         }
         self.bandwidth = None;
-        if let Some(msrp) = self.msrp.take().filter(|msrp| !msrp.orders.is_empty()) {
+        if let Some(msrp) = self.msrp.take().filter(|msrp| !msrp.settings.is_empty()) {
             cx.anchor.relay_msrp(self.id, &[]);
             // A call of text alone has no RTP to describe.
-            if self.streams.iter().filter(|s| s.is_running()).count() <= msrp.orders.len() {
+            if self.streams.iter().filter(|s| s.is_running()).count() <= msrp.settings.len() {
                 stats.clear();
             }
         }
@@ -124,7 +124,7 @@ impl Media {
         Ok(local)
     }
 
-    /// Ends a stream. Its place in the list stays.
+    /// Ends a stream. Its position in the list stays.
     pub(super) fn drop_stream(&mut self, cx: &mut Cx<'_>, index: usize) {
         let Some(state) = self.streams.get_mut(index) else { return };
         if state.a.local.is_some() || state.b.local.is_some() {
@@ -224,14 +224,14 @@ impl Media {
     /// Gives the relay the protection that the SDPs in force demand. It gets their processing when the
     /// event is handled.
     pub(super) fn protect_all(&mut self, cx: &mut Cx<'_>, a: &Leg, b: &Leg) -> Result<(), Refusal> {
-        self.ordered = Some(OrderBasis::default());
+        self.applied_basis = Some(SettingsBasis::default());
         self.place_transport(cx, Side::A, a);
         self.place_transport(cx, Side::B, b);
         let legs = [a, b].map(|leg| LegSdp::of(leg.sdp.in_force()));
-        let all = relay_orders(&legs, self.streams.len(), &AudioServices::default());
+        let all = relay_settings(&legs, self.streams.len(), &AudioServices::default());
         let mut result = Ok(());
-        for (index, orders) in all.into_iter().enumerate() {
-            for (side, protection) in Side::BOTH.into_iter().zip(orders.protections) {
+        for (index, settings) in all.into_iter().enumerate() {
+            for (side, protection) in Side::BOTH.into_iter().zip(settings.protections) {
                 result = result.and(self.protect(cx, index, side, protection));
             }
         }

@@ -30,7 +30,7 @@ pub(crate) fn stand_in(cx: &mut Cx<'_>, transferee: &Leg, transferor: &Leg) -> L
 }
 
 /// Our SDP on a leg whose other side leaves the call. A key that passed end to end is that side's, so
-/// ours takes its place.
+/// ours takes its position.
 pub(crate) fn with_own_keys(cx: &mut Cx<'_>, leg: &Leg, leaving: &Leg) -> Option<Bytes> {
     let legs = [leg, leaving].map(|leg| LegSdp::of(leg.sdp.in_force()));
     let mut ours = legs[0].ours()?.clone();
@@ -132,8 +132,8 @@ pub(crate) fn connect(transferee: &mut Negotiation, stand_in: Negotiation) {
     transferee.revise(text, Revision::Own);
 }
 
-/// The place of the audio stream that a leg uses.
-pub(crate) fn audio_place(leg: &Negotiation) -> Option<usize> {
+/// The position of the audio stream that a leg uses.
+pub(crate) fn audio_position(leg: &Negotiation) -> Option<usize> {
     let sdps = LegSdp::of(leg.in_force());
     let is_audio = |index: &usize| {
         live(&sdps, *index).is_some_and(|(ours, _)| ours.kind() == StreamKind::Audio)
@@ -300,7 +300,7 @@ pub(crate) fn offer_former_codecs(leg: &mut Negotiation, former: &FormerSession)
     leg.revise(text, Revision::Own);
 }
 
-/// The place of the audio in a `former` session, if it flows both ways, at the ports and under the keys
+/// The position of the audio in a `former` session, if it flows both ways, at the ports and under the keys
 /// of our new `offer`.
 fn fitting_audio(former: &LegSdp<'_>, offer: &Sdp<'_>) -> Option<usize> {
     (0..offer.media().len()).find(|&index| {

@@ -255,8 +255,8 @@ impl Relays {
                 let devices = contacts.map(|it| (relay.plan.clone(), Some(it))).collect();
                 return self.send_to_all(cx, index, devices);
             }
-            let place = u32::try_from(index).unwrap_or(u32::MAX);
-            let whom = ResolveFor::Relay { index: place, number: relay.number };
+            let position = u32::try_from(index).unwrap_or(u32::MAX);
+            let whom = ResolveFor::Relay { index: position, number: relay.number };
             if let Some((hop, contact)) = relay.contacts.pop() {
                 relay.hop = hop;
                 let next_hop = users::next_hop(&contact);
@@ -511,12 +511,19 @@ impl Relays {
         let host = cx.listener(&wire::hop_of_flow(&pending.flow)).map(|l| l.advertise_host.clone());
         let mut body = None;
         if let (Some(message), Some(hop), Some(host)) = (message, hop, &host) {
-            let way = Crossing::new(&hop.trunk.config, &relay.from.config, host);
-            let way = Crossing { is_apart: hop.numbers.is_apart, ..way };
-            hide::cross_but(&mut out, message, &way, held_back(message));
+            let crossing = Crossing::new(&hop.trunk.config, &relay.from.config, host);
+            let crossing = Crossing { is_apart: hop.numbers.is_apart, ..crossing };
+            hide::cross_but(&mut out, message, &crossing, held_back(message));
             if let Some(listener) = cx.listener(&wire::hop_of_flow(&pending.flow)) {
                 let redirection = (status, message);
-                redirect::contacts(cx, &mut out, redirection, listener, (&hop.trunk, None), &way);
+                redirect::contacts(
+                    cx,
+                    &mut out,
+                    redirection,
+                    listener,
+                    (&hop.trunk, None),
+                    &crossing,
+                );
             }
             body = any_body(message);
         }
@@ -543,12 +550,12 @@ fn planned(
     let by = Originator::of_sender(sender, message, sender.asserted(&request));
     // The numbers of these requests are as their sender wrote them.
     let query = by.query(cx, &request).map(|query| RouteQuery { foreign: Field::ALL, ..query });
-    let way = if message.method() == Some(&Method::Message) {
+    let initiation = if message.method() == Some(&Method::Message) {
         Initiation::Text
     } else {
         Initiation::Request
     };
-    let plan = query.and_then(|query| by.route(cx, way, &query, &decision));
+    let plan = query.and_then(|query| by.route(cx, initiation, &query, &decision));
     if served::takes(cx, incoming, sender, &request, &plan) {
         return Ok(None);
     }
@@ -605,17 +612,17 @@ fn send(
     let host = wire::named_host(cx, &route, &hop.trunk.config);
     if let Some(host) = &host {
         let pai_user = hop.numbers.pai.as_deref();
-        let way = Crossing {
+        let crossing = Crossing {
             pai_user,
             is_apart: hop.numbers.is_apart,
             ..Crossing::new(&relay.from.config, &hop.trunk.config, host)
         };
-        hide::cross(&mut out, request, &way);
-        dialect::write_caller(&mut out, request, (way.to, &hop.numbers), host);
+        hide::cross(&mut out, request, &crossing);
+        dialect::write_caller(&mut out, request, (crossing.to, &hop.numbers), host);
         ims::assert_caller(&mut out, request, hop);
         ims::write_reply(&mut out, cx.ids().hints(), request, trunks);
         if hop.ims.is_some() {
-            charging_vector::write_standalone(&mut out, way.to, &icid, host);
+            charging_vector::write_standalone(&mut out, crossing.to, &icid, host);
         }
     }
     if *method == Method::Refer {
@@ -623,11 +630,12 @@ fn send(
         let value = request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten()?;
         let uri = value.uri().ok()?;
         let host = &listener.advertise_host;
-        let way = Crossing::new(&relay.from.config, &hop.trunk.config, host);
-        let more = hide::uri_headers(uri, request, &way);
-        let refer_to = refer_to::crossing(uri, &way, listener, relay.replaces.as_deref(), &more);
+        let crossing = Crossing::new(&relay.from.config, &hop.trunk.config, host);
+        let more = hide::uri_headers(uri, request, &crossing);
+        let refer_to =
+            refer_to::crossing(uri, &crossing, listener, relay.replaces.as_deref(), &more);
         out.header(HeaderName::ReferTo, refer_to);
-        if let Some((name, value)) = refer_to::referred_by(request, &way) {
+        if let Some((name, value)) = refer_to::referred_by(request, &crossing) {
             out.header(name, value);
         }
     }

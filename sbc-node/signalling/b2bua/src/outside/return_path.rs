@@ -33,7 +33,7 @@ impl ReturnPath {
     /// `None` if the SBC cannot send requests to the sender.
     pub(super) fn of_sender(cx: &Cx<'_>, relay: &Relay) -> Option<ReturnPath> {
         let trunk = &relay.from.config;
-        // A receipt that went to a message centre would get a receipt of its own.
+        // A receipt that went to an SMSC would get a receipt of its own.
         if trunk.peers.is_empty() || relay.pending.flow.local == INTERNAL {
             return None;
         }

@@ -439,13 +439,13 @@ impl Subscriptions {
         let reader = leg.trunk.clone();
         let sender = (&message, &writer.config);
         own_contact::write(cx, &mut out, sender, (&reader.config, &leg.hop, &leg.dialog));
-        let way = Crossing::new(&writer.config, &reader.config, &host);
+        let crossing = Crossing::new(&writer.config, &reader.config, &host);
         match &event {
             Some(event) => {
-                hide::cross_but(&mut out, &message, &way, HeaderName::Event);
+                hide::cross_but(&mut out, &message, &crossing, HeaderName::Event);
                 out.header(HeaderName::Event, event);
             }
-            None => hide::cross(&mut out, &message, &way),
+            None => hide::cross(&mut out, &message, &crossing),
         }
         let subscribed = (to == Side::A).then(|| wire::uri_of(&leg.dialog.local));
         let body = reg_event::notified(cx, &message, &writer.config, (leg, &host));
@@ -673,12 +673,12 @@ impl Subscriptions {
             match self.tags.get(tag).copied() {
                 // The tag stays in use by the remaining forks.
                 Some((base, side)) if base == index => match gone.forks.split_first() {
-                    Some((&heir, rest)) => {
+                    Some((&successor, rest)) => {
                         let rest: SmallVec<[u32; 0]> = rest.iter().copied().collect();
-                        if let Some(heir) = self.get(heir) {
-                            heir.forks = rest;
+                        if let Some(successor) = self.get(successor) {
+                            successor.forks = rest;
                         }
-                        self.tags.insert(tag.clone(), (heir, side));
+                        self.tags.insert(tag.clone(), (successor, side));
                     }
                     None => drop(self.tags.remove(tag)),
                 },

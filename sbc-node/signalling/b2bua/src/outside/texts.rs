@@ -1,8 +1,8 @@
-//! A MESSAGE for a message centre: its limits, its payer, and what the gateway learns about it.
+//! A MESSAGE for an SMSC: its limits, its payer, and what the gateway learns about it.
 
 use crate::accounts::{Accounts, claimed_numbers};
 use crate::consult::Payer;
-use crate::contract::{TextSender, TextWay};
+use crate::contract::{SmscTarget, TextSender};
 use crate::env::{Cx, Refuse, Relay};
 use crate::inbound::originator::Originator;
 use crate::inbound::permission;
@@ -17,20 +17,20 @@ pub(super) fn is_gateway(cx: &Cx<'_>, hop: &Hop) -> bool {
     interface.is_some_and(|it| it.listeners.iter().any(|listener| listener.local == INTERNAL))
 }
 
-/// Passes a request through the limits of texts. `None` if it cannot reach a centre.
+/// Passes a request through the limits of texts. `None` if it cannot reach an SMSC.
 pub(super) fn admit(
     cx: &Cx<'_>,
     by: &Originator,
     request: &Message,
     plan: &Plan,
 ) -> Result<Option<Box<TextSender>>, Refuse> {
-    let mut centres = plan.targets.iter().filter(|hop| is_gateway(cx, hop)).peekable();
-    if request.method() != Some(&Method::Message) || centres.peek().is_none() {
+    let mut smscs = plan.targets.iter().filter(|hop| is_gateway(cx, hop)).peekable();
+    if request.method() != Some(&Method::Message) || smscs.peek().is_none() {
         return Ok(None);
     }
     permission::limit_text(cx, by.owner(), plan)?;
-    let way = |hop: &Hop| TextWay {
-        centre: hop.peer().host.to_string(),
+    let target = |hop: &Hop| SmscTarget {
+        smsc: hop.peer().host.to_string(),
         from: hop.numbers.from.clone(),
         to: hop.numbers.ruri.clone(),
     };
@@ -43,7 +43,7 @@ pub(super) fn admit(
         call_id: request.call_id().unwrap_or("").to_owned(),
         payer: (trunk.is_prepaid && !plan.emergency).then(|| payer(cx, by, request)),
         has_next: false,
-        ways: centres.filter(|hop| !hop.numbers.anonymous).map(way).collect(),
+        targets: smscs.filter(|hop| !hop.numbers.anonymous).map(target).collect(),
     })))
 }
 

@@ -18,7 +18,7 @@ pub struct RecorderDialog<'a> {
     recording: &'a mut Recording,
     scope: Scope,
     session: &'a mut RecorderSession,
-    place: u8,
+    copy_slot: u8,
 }
 
 /// The recordings in the table of calls.
@@ -39,14 +39,14 @@ pub trait Recordings: CallViews {
         let is_found = self.with_recorder(
             cx,
             id,
-            |cx, RecorderDialog { recording, scope, session, place }| {
+            |cx, RecorderDialog { recording, scope, session, copy_slot }| {
                 let mut message = message.clone();
                 cx.apply_inbound_rules(&session.leg.trunk, &mut message);
                 // After a takeover, the next node adds a fixed step to the recorded CSeq. Replicating at every
                 // half step keeps that jump ahead of our keepalives.
                 let half_step = cx.env.config.calls.adopt_cseq_step / 2;
                 recording.is_changed |= session.leg.dialog.local_seq.is_multiple_of(half_step);
-                recording.is_changed |= session.response(cx, scope, place, &message)?;
+                recording.is_changed |= session.response(cx, scope, copy_slot, &message)?;
                 Ok(())
             },
         );
@@ -79,12 +79,12 @@ pub trait Recordings: CallViews {
         let request = &pending.request;
         let id = self.recorder_of(cx, request, request.to_tag().unwrap_or(""), request.from_tag());
         let Some(id) = id else { return false };
-        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
+        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, copy_slot }| {
             let mut pending = pending.again();
             cx.apply_inbound_rules(&session.leg.trunk, &mut pending.request);
             let tracks = recording.snapshot(scope, false).tracks;
             let before = (session.streams.clone(), session.leg.dialog.target.clone());
-            session.request(cx, scope, place, &pending, tracks)?;
+            session.request(cx, scope, copy_slot, &pending, tracks)?;
             recording.is_changed |=
                 before.0 != session.streams || before.1 != session.leg.dialog.target;
             Ok(())
@@ -95,9 +95,9 @@ pub trait Recordings: CallViews {
     fn recorder_ack(&mut self, cx: &mut Cx<'_>, ack: &Message) -> bool {
         let id = self.recorder_of(cx, ack, ack.to_tag().unwrap_or(""), ack.from_tag());
         let Some(id) = id else { return false };
-        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
+        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, copy_slot }| {
             let before = session.streams.clone();
-            session.ack(cx, scope, place, ack)?;
+            session.ack(cx, scope, copy_slot, ack)?;
             recording.is_changed |= before != session.streams;
             Ok(())
         })
@@ -166,10 +166,12 @@ pub trait Recordings: CallViews {
             // Take the recorder out of the list, so that `act` can borrow both it and the recording.
             let mut recorder = recording.recorders.remove(at);
             let was_confirmed = recorder.confirmed().is_some();
-            let place = recorder.place;
+            let copy_slot = recorder.copy_slot;
             if let RecorderState::Session(session) = &mut recorder.state {
-                match act(cx, RecorderDialog { recording: &mut *recording, scope, session, place })
-                {
+                match act(
+                    cx,
+                    RecorderDialog { recording: &mut *recording, scope, session, copy_slot },
+                ) {
                     Err(failed) => recording.recorder_failed(cx, scope, &mut recorder, failed),
                     Ok(()) if !was_confirmed && recorder.confirmed().is_some() => {
                         cx.env.stats.recording.sessions += 1;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::parts::{Failed, Scope};
-use super::recorder::free_place;
+use super::recorder::free_copy_slot;
 use super::sdp::{copy_stream, demanded};
 use super::sides::preferences;
 use crate::call::{
@@ -154,9 +154,9 @@ impl CallRecording {
         for recorder in &record.recorders {
             // If its trunk is not configured here, the recorder gets a new dialog.
             let Some(session) = restored_session(cx, scope, recorder, mode) else { continue };
-            let Some(place) = free_place(&recording.recorders) else { break };
+            let Some(copy_slot) = free_copy_slot(&recording.recorders) else { break };
             let state = RecorderState::Session(Box::new(session));
-            recording.recorders.push(Recorder::new(Arc::from(&*recorder.name), place, state));
+            recording.recorders.push(Recorder::new(Arc::from(&*recorder.name), copy_slot, state));
         }
         if mode != AdoptMode::End {
             recording.go_on(cx, scope);
@@ -245,13 +245,13 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
     ) -> Result<(), Failed> {
         let Some(carried) = self.carried.take() else { return Ok(()) };
         let (streams, mode) = *carried;
         let is_plain = demanded(&self.leg).is_none();
         for (track, old) in streams.iter().enumerate() {
-            let index = copy_stream(place, track);
+            let index = copy_stream(copy_slot, track);
             let stream = (scope.media, index, StreamKind::Audio);
             let (mut bound, _) = bind_side(cx, stream, (Side::B, scope.group), old, mode);
             if bound.local.is_none() {

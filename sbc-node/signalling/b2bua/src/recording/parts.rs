@@ -105,7 +105,7 @@ impl Recording {
     ) {
         let has_begun = self.parts.iter().any(|part| part.is_open() && part.target == target);
         // Repeated failures of one destination would push all other parts out of the CDR.
-        let last = self.parts.iter().rfind(|part| is_same_place(&part.target, &target));
+        let last = self.parts.iter().rfind(|part| is_same_destination(&part.target, &target));
         let is_known = last.is_some_and(|part| part.failure == Some(failed.failure));
         if !has_begun && !is_known {
             self.begin_part(cx, target.clone());
@@ -135,7 +135,7 @@ impl Recording {
 }
 
 /// Whether two targets differ at most in the dialog with a recorder.
-fn is_same_place(one: &RecordingTarget, other: &RecordingTarget) -> bool {
+fn is_same_destination(one: &RecordingTarget, other: &RecordingTarget) -> bool {
     match (one, other) {
         (
             RecordingTarget::Recorder { name, trunk, .. },

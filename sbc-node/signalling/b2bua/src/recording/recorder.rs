@@ -21,10 +21,18 @@ use crate::siprec::{Metadata, Snapshot};
 const ADDRESSES_MAX: usize = 4;
 
 impl Recorder {
-    pub(super) fn new(name: Arc<str>, place: u8, state: RecorderState) -> Recorder {
+    pub(super) fn new(name: Arc<str>, copy_slot: u8, state: RecorderState) -> Recorder {
         let tried = Default::default();
         let claims = Claims::default();
-        Recorder { name, place, tried, addresses: Vec::new(), may_recover: false, claims, state }
+        Recorder {
+            name,
+            copy_slot,
+            tried,
+            addresses: Vec::new(),
+            may_recover: false,
+            claims,
+            state,
+        }
     }
 
     pub(super) fn session(&self) -> Option<&RecorderSession> {
@@ -142,7 +150,7 @@ impl Recorder {
         let leg = new_leg(cx, scope, &self.name, hop, target).ok_or(unreachable)?;
         let mut session = RecorderSession::new(cx, leg, Some(permit)).ok_or(unreachable)?;
         cx.env.dialogs.recorder_begun(session.id, scope.call);
-        let bound = session.bind(cx, scope, self.place);
+        let bound = session.bind(cx, scope, self.copy_slot);
         self.state = RecorderState::Session(Box::new(session));
         Ok(bound?)
     }
@@ -204,8 +212,8 @@ impl Recording {
     pub(super) fn update_recorders(&mut self, cx: &mut Cx<'_>, scope: Scope) {
         for name in &self.policy.recorders {
             let is_missing = self.recorders.iter().all(|recorder| recorder.name != *name);
-            if is_missing && let Some(place) = free_place(&self.recorders) {
-                self.recorders.push(Recorder::new(name.clone(), place, RecorderState::Idle));
+            if is_missing && let Some(copy_slot) = free_copy_slot(&self.recorders) {
+                self.recorders.push(Recorder::new(name.clone(), copy_slot, RecorderState::Idle));
             }
         }
         for mut recorder in std::mem::take(&mut self.recorders) {
@@ -219,8 +227,11 @@ impl Recording {
         loop {
             let step = match &mut recorder.state {
                 RecorderState::Failed { retry_at: Some(at) } if *at <= cx.now => {
-                    *recorder =
-                        Recorder::new(recorder.name.clone(), recorder.place, RecorderState::Idle);
+                    *recorder = Recorder::new(
+                        recorder.name.clone(),
+                        recorder.copy_slot,
+                        RecorderState::Idle,
+                    );
                     Ok(())
                 }
                 RecorderState::Failed { .. }
@@ -233,11 +244,12 @@ impl Recording {
                     let snapshot = self.snapshot(scope, session.leg.trunk.config.trusted);
                     let digest = snapshot.digest();
                     let tracks = snapshot.tracks.clone();
-                    let mut step = session.bind_carried(cx, scope, recorder.place);
+                    let mut step = session.bind_carried(cx, scope, recorder.copy_slot);
                     // The recorder has answered the offer for these tracks.
                     if step.is_ok() && session.known == Some(digest) {
                         let is_required = self.policy.mode == RecordMode::Required;
-                        let checked = session.check_tracks(recorder.place, &tracks, is_required);
+                        let checked =
+                            session.check_tracks(recorder.copy_slot, &tracks, is_required);
                         step = checked.map_err(Failed::from);
                     }
                     match step.and_then(|()| session.update(cx, scope, snapshot)) {
@@ -275,7 +287,7 @@ impl Recording {
                 let server = Server::new(session.leg.hop.interface, &session.leg.hop.target);
                 cx.env.routing.servers().note_silence(cx.now, server);
             }
-            session.hang_up(cx, scope, recorder.place);
+            session.hang_up(cx, scope, recorder.copy_slot);
         }
         // A recorder that has refused the call, or ended it by BYE, does not want it.
         let is_passing = matches!(failed.status, Some(408 | 480 | 481 | 486 | 500..=599));
@@ -320,14 +332,14 @@ impl Recording {
         for mut recorder in std::mem::take(&mut self.recorders) {
             self.end_part(cx, &recorder.target());
             if let RecorderState::Session(session) = &mut recorder.state {
-                session.hang_up(cx, scope, recorder.place);
+                session.hang_up(cx, scope, recorder.copy_slot);
             }
         }
     }
 }
 
 /// `None` if all streams for copies are in use.
-pub(super) fn free_place(recorders: &[Recorder]) -> Option<u8> {
-    let mut places = (0..).take(RECORDERS_MAX);
-    places.find(|place| recorders.iter().all(|recorder| recorder.place != *place))
+pub(super) fn free_copy_slot(recorders: &[Recorder]) -> Option<u8> {
+    let mut copy_slots = (0..).take(RECORDERS_MAX);
+    copy_slots.find(|copy_slot| recorders.iter().all(|recorder| recorder.copy_slot != *copy_slot))
 }

@@ -17,8 +17,8 @@ use crate::sdp::{Direction, Media, Scheme, Sdp, Security, StreamAnchor};
 use crate::siprec::{Track, plain_sdp};
 
 /// The relay's stream for the copies of a track.
-pub(super) fn copy_stream(place: u8, track: usize) -> usize {
-    COPY_STREAMS.start + 2 * usize::from(place) + track
+pub(super) fn copy_stream(copy_slot: u8, track: usize) -> usize {
+    COPY_STREAMS.start + 2 * usize::from(copy_slot) + track
 }
 
 /// The media encryption that a recorder's trunk demands; `None` for plain RTP.
@@ -36,11 +36,11 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
     ) -> Result<(), RecordingFailure> {
         let spec = side_spec(&self.leg);
         for (track, stream) in self.streams.iter_mut().enumerate() {
-            let index = copy_stream(place, track);
+            let index = copy_stream(copy_slot, track);
             let bound = cx.anchor.bind(scope.media, index, StreamKind::Audio, Side::B, spec);
             stream.local = Some(bound.map_err(|_| RecordingFailure::NoPorts)?);
             stream.spec = Some(spec);
@@ -123,7 +123,7 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         ours: &Bytes,
         theirs: &[u8],
     ) -> Result<(), RecordingFailure> {
@@ -139,7 +139,7 @@ impl RecorderSession {
             cx.anchor.check(scope.media, remote).map_err(|_| unusable)?;
         }
         for (track, (remote, protection)) in tracks.into_iter().enumerate() {
-            let index = copy_stream(place, track);
+            let index = copy_stream(copy_slot, track);
             // Protection is set before the address, so that no packet leaves unprotected.
             cx.anchor.protect(scope.media, index, Side::B, &protection).map_err(|_| unusable)?;
             cx.anchor.remote(scope.media, index, Side::B, &remote, true).map_err(|_| unusable)?;
@@ -152,8 +152,8 @@ impl RecorderSession {
 
     /// The copy of a track in the formats that the recorder has accepted; `None` if it has declined
     /// the stream, or could not read the side's codec.
-    pub(super) fn copy(&self, place: u8, index: usize, track: &Track) -> Option<RecorderCopy> {
-        let stream = u8::try_from(copy_stream(place, index)).ok()?;
+    pub(super) fn copy(&self, copy_slot: u8, index: usize, track: &Track) -> Option<RecorderCopy> {
+        let stream = u8::try_from(copy_stream(copy_slot, index)).ok()?;
         // Records of earlier releases lack the recorder's SDP. It comes with the next re-INVITE.
         let Some(theirs) = self.leg.sdp.remote() else {
             return track.copy_unchanged(stream);
@@ -167,13 +167,13 @@ impl RecorderSession {
     /// 7866 §7.2), unless the recording `is_required`.
     pub(super) fn check_tracks(
         &self,
-        place: u8,
+        copy_slot: u8,
         tracks: &[Track; 2],
         is_required: bool,
     ) -> Result<(), RecordingFailure> {
         for (index, (track, stream)) in tracks.iter().zip(&self.streams).enumerate() {
             let is_wanted = is_required || stream.remote.is_some_and(|remote| remote.rtp.is_some());
-            if track.is_active && is_wanted && self.copy(place, index, track).is_none() {
+            if track.is_active && is_wanted && self.copy(copy_slot, index, track).is_none() {
                 return Err(RecordingFailure::RecorderMedia);
             }
         }

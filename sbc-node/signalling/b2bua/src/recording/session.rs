@@ -152,7 +152,7 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         message: &Message,
     ) -> Result<bool, Failed> {
         let (Some(status @ 200..), Ok(cseq)) = (message.status(), message.cseq()) else {
@@ -192,7 +192,7 @@ impl RecorderSession {
             // Any other response to a keepalive shows that the recorder is there.
             (_, None) => Ok(false),
             (200..=299, Some(offer)) => {
-                self.accepted(cx, scope, place, offer, message).map(|()| true)
+                self.accepted(cx, scope, copy_slot, offer, message).map(|()| true)
             }
             (401 | 407, Some(_)) => failed(RecordingFailure::RecorderRefused),
             (491, Some(_)) if is_confirmed => {
@@ -217,7 +217,7 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         offer: &RecorderOffer,
         message: &Message,
     ) -> Result<(), Failed> {
@@ -225,7 +225,7 @@ impl RecorderSession {
             return Ok(());
         }
         let answer = body::sdp(message).ok_or(RecordingFailure::RecorderMedia)?;
-        self.agree(cx, scope, place, &offer.sdp, &answer)?;
+        self.agree(cx, scope, copy_slot, &offer.sdp, &answer)?;
         self.agreed = Some(offer.tracks.clone());
         self.known = Some(offer.digest);
         self.refused = None;
@@ -248,7 +248,7 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         pending: &PendingRequest,
         tracks: [Track; 2],
     ) -> Result<(), Failed> {
@@ -274,7 +274,9 @@ impl RecorderSession {
                 agent.answer(cx, pending, 420, &[(HeaderName::Unsupported, unknown.join(", "))]);
             }
             Some(Method::Options) => agent.answer(cx, pending, 200, &allow),
-            Some(Method::Invite | Method::Update) => self.change(cx, scope, place, pending, tracks),
+            Some(Method::Invite | Method::Update) => {
+                self.change(cx, scope, copy_slot, pending, tracks)
+            }
             Some(_) | None => agent.answer(cx, pending, 405, &allow),
         }
         Ok(())
@@ -286,7 +288,7 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         pending: &PendingRequest,
         tracks: [Track; 2],
     ) {
@@ -304,7 +306,7 @@ impl RecorderSession {
         }
         let tracks = self.agreed.clone().unwrap_or(tracks);
         let sdp = match &offer {
-            Some(offer) => self.answer_offer(cx, scope, place, &tracks, offer).map(Some),
+            Some(offer) => self.answer_offer(cx, scope, copy_slot, &tracks, offer).map(Some),
             None if pending.is_invite() => self.describe(cx, &tracks, None).map(Some),
             None => Ok(None),
         };
@@ -327,13 +329,13 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         tracks: &[Track; 2],
         offer: &[u8],
     ) -> Result<Bytes, RecordingFailure> {
         let asked = Sdp::parse(offer).map_err(|_| RecordingFailure::RecorderMedia)?;
         let answer = self.describe(cx, tracks, Some(&asked))?;
-        self.agree(cx, scope, place, &answer, offer)?;
+        self.agree(cx, scope, copy_slot, &answer, offer)?;
         Ok(answer)
     }
 
@@ -342,17 +344,17 @@ impl RecorderSession {
         &mut self,
         cx: &mut Cx<'_>,
         scope: Scope,
-        place: u8,
+        copy_slot: u8,
         message: &Message,
     ) -> Result<(), Failed> {
         let invite = self.leg.dialog.ack_received(message.cseq().map_or(0, |cseq| cseq.number));
         let Some(offer) = invite.and_then(|_| self.offer_in_ok.take()) else { return Ok(()) };
         let answer = body::sdp(message).ok_or(RecordingFailure::RecorderMedia)?;
-        Ok(self.agree(cx, scope, place, &offer, &answer)?)
+        Ok(self.agree(cx, scope, copy_slot, &offer, &answer)?)
     }
 
     /// Ends the dialog by CANCEL or BYE, and frees its ports.
-    pub(super) fn hang_up(&mut self, cx: &mut Cx<'_>, scope: Scope, place: u8) {
+    pub(super) fn hang_up(&mut self, cx: &mut Cx<'_>, scope: Scope, copy_slot: u8) {
         let id = self.id;
         let mut last =
             self.request.take().map(|request| request.sent).filter(SentRequest::is_invite);
@@ -379,7 +381,7 @@ impl RecorderSession {
         }
         cx.env.dialogs.recorder_ended(self.id);
         for track in 0..self.streams.len() {
-            cx.anchor.drop_stream(scope.media, copy_stream(place, track));
+            cx.anchor.drop_stream(scope.media, copy_stream(copy_slot, track));
         }
     }
 }

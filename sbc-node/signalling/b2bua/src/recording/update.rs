@@ -14,7 +14,7 @@ use crate::contract::{
 use crate::env::Cx;
 use crate::media::Side;
 use crate::routing::RecordMode;
-use crate::view::{CallView, Order, Progress};
+use crate::view::{CallView, FeatureCommand, Progress};
 
 /// The longest time that an answer waits for a recorder. The callee gives up its 2xx after 32 s.
 const HOLD_MAX_MS: u64 = 20_000;
@@ -31,33 +31,33 @@ enum Health {
 
 impl CallRecording {
     /// Runs after every event of a call that may be recorded.
-    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) -> Vec<Order> {
-        let mut orders = Vec::new();
+    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) -> Vec<FeatureCommand> {
+        let mut commands = Vec::new();
         match call.progress() {
             Progress::Calling => self.follow_early_media(cx, call),
             Progress::Answering | Progress::Up => {}
-            Progress::Ending => return orders,
+            Progress::Ending => return commands,
         }
-        let Some(recording) = &mut self.current else { return orders };
+        let Some(recording) = &mut self.current else { return commands };
         if recording.is_connected() {
             recording.update_destinations(cx, call);
         }
         recording.arm(cx, Scope::of(call));
         let taps = recording.taps();
         if taps.as_deref() != call.media.taps() {
-            orders.push(Order::Tap(taps));
+            commands.push(FeatureCommand::Tap(taps));
         }
         if recording.is_connected() {
-            recording.decide(cx, call, &mut orders);
+            recording.decide(cx, call, &mut commands);
         } else if recording.stage == RecordingStage::Early
             && std::mem::take(&mut recording.is_changed)
         {
-            orders.push(Order::Replicate);
+            commands.push(FeatureCommand::Replicate);
         }
         if self.invite_writes().any(|write| *write == RefreshWrite::Due) {
-            orders.push(Order::Commit);
+            commands.push(FeatureCommand::Commit);
         }
-        orders
+        commands
     }
 
     /// Writes a file from the first audio that the caller can hear: that of a callee, ringback, or an
@@ -107,7 +107,7 @@ impl CallRecording {
         recorders.filter_map(|recorder| recorder.session_mut()?.before_invite.as_mut())
     }
 
-    /// The call has obeyed [`Order::Commit`] by this write, or needs none.
+    /// The call has obeyed [`FeatureCommand::Commit`] by this write, or needs none.
     pub(crate) fn commit_begun(&mut self, store: Option<StoreId>) {
         for write in self.invite_writes().filter(|write| **write == RefreshWrite::Due) {
             *write = store.map_or(RefreshWrite::Over, RefreshWrite::Awaited);
@@ -175,29 +175,29 @@ impl Recording {
     }
 
     /// Decides what the health of the recording means for its call.
-    fn decide(&mut self, cx: &Cx<'_>, call: CallView<'_>, orders: &mut Vec<Order>) {
+    fn decide(&mut self, cx: &Cx<'_>, call: CallView<'_>, commands: &mut Vec<FeatureCommand>) {
         let health = self.health();
         let is_required = self.policy.mode == RecordMode::Required;
         let is_up = call.progress() == Progress::Up;
         match health {
             Health::Failed(_) if is_required => {
-                orders.push(Order::EndUnrecorded);
+                commands.push(FeatureCommand::EndUnrecorded);
                 return;
             }
             // A required recording holds back the call's 2xx until a recorder has accepted, for a limited time.
             Health::Waiting if is_required && !is_up => {
                 if cx.unix_ms() >= self.answered_ms.saturating_add(HOLD_MAX_MS) {
-                    orders.push(Order::EndUnrecorded);
+                    commands.push(FeatureCommand::EndUnrecorded);
                 }
                 return;
             }
-            Health::Failed(_) => orders.push(Order::Indicate(RecordingState::Off)),
-            Health::Good | Health::Waiting => orders.push(Order::Indicate(self.state)),
+            Health::Failed(_) => commands.push(FeatureCommand::Indicate(RecordingState::Off)),
+            Health::Good | Health::Waiting => commands.push(FeatureCommand::Indicate(self.state)),
         }
         if !is_up {
-            orders.push(Order::ReleaseAnswer);
+            commands.push(FeatureCommand::ReleaseAnswer);
         } else if std::mem::take(&mut self.is_changed) {
-            orders.push(Order::Replicate);
+            commands.push(FeatureCommand::Replicate);
         }
     }
 
@@ -243,7 +243,7 @@ impl Recording {
                 if paused || !session.streams[track].remote?.receives {
                     return None;
                 }
-                session.copy(recorder.place, track, &self.tracks[track])
+                session.copy(recorder.copy_slot, track, &self.tracks[track])
             });
             Tap { file: file.clone(), copies: copies.collect() }
         });

@@ -8,10 +8,10 @@ use crate::contract::{
     AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide,
 };
 use crate::env::Cx;
-use crate::media::{Latch, MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
+use crate::media::{Latch, MediaId, Side, SideSpec, SideStats, StreamKind, StreamSettings, Taken};
 use crate::offer_answer::encryption::LegSdp;
-use crate::offer_answer::orders::{AudioServices, relay_orders};
 use crate::offer_answer::passing::Rewrite;
+use crate::offer_answer::settings::{AudioServices, relay_settings};
 use crate::offer_answer::{Media, bundle, msrp};
 use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor, first_address};
 use crate::view::CallView;
@@ -113,11 +113,11 @@ impl Media {
         let is_internal = [Some(a), phase.b_at(self.fork())]
             .map(|leg| leg.is_some_and(|leg| leg.trunk.config.latch == Latch::Internal));
         for (index, stream) in record.streams.iter().enumerate() {
-            let place = (id, index, stream.kind);
+            let stream_id = (id, index, stream.kind);
             let sides = [(Side::A, &record.a, &stream.a), (Side::B, &record.b, &stream.b)];
             let [a, b] = sides.map(|(side, leg, old)| {
                 let group = group_here(cx, record, leg);
-                let (mut bound, relearn) = bind_side(cx, place, (side, group), old, mode);
+                let (mut bound, relearn) = bind_side(cx, stream_id, (side, group), old, mode);
                 if is_internal[slot(side)]
                     && let Some(remote) = &mut bound.remote
                 {
@@ -166,9 +166,9 @@ impl Media {
             let Some(stream) = self.streams().get(index).filter(|s| s.a.local.is_some()) else {
                 continue;
             };
-            let place = (id, index, stream.kind);
+            let stream_id = (id, index, stream.kind);
             let (bound, relearn) =
-                bind_side(cx, place, (Side::A, a.group), old, AdoptMode::Address);
+                bind_side(cx, stream_id, (Side::A, a.group), old, AdoptMode::Address);
             remotes.extend(stream.a.remote.map(|remote| (index, remote, relearn)));
             self.caller_rebound(index, bound);
         }
@@ -234,9 +234,9 @@ fn keep_transport(
 ) -> Vec<ReplicatedStreamSide> {
     let mut sides = sides.to_vec();
     let group = bundle::group_of(leg);
-    let heir = group.iter().find(|index| goes_on(**index));
-    if let (Some(&transport), Some(&heir)) = (group.first(), heir)
-        && let Ok([former, next]) = sides.get_disjoint_mut([transport, heir])
+    let successor = group.iter().find(|index| goes_on(**index));
+    if let (Some(&transport), Some(&successor)) = (group.first(), successor)
+        && let Ok([former, next]) = sides.get_disjoint_mut([transport, successor])
     {
         next.local = former.local;
         next.latched = former.latched;
@@ -256,13 +256,13 @@ fn has_direct_media(record: &ReplicatedCall) -> bool {
     is_foreign(&record.a, Side::A) || is_foreign(&record.b, Side::B)
 }
 
-/// The relay's orders for each stream of another node's call, without those of trunks and applications.
-pub fn standby_orders(record: &ReplicatedCall) -> Vec<StreamOrders> {
+/// The relay's settings for each stream of another node's call, without those of trunks and applications.
+pub fn standby_settings(record: &ReplicatedCall) -> Vec<StreamSettings> {
     let legs = [&record.a, &record.b].map(|leg| (leg.sdp_local.as_ref(), leg.sdp_remote.as_ref()));
     let mut all =
-        relay_orders(&legs.map(LegSdp::of), record.streams.len(), &AudioServices::default());
-    for (index, orders) in all.iter_mut().enumerate() {
-        for (protection, side) in orders.protections.iter_mut().zip(Side::BOTH) {
+        relay_settings(&legs.map(LegSdp::of), record.streams.len(), &AudioServices::default());
+    for (index, settings) in all.iter_mut().enumerate() {
+        for (protection, side) in settings.protections.iter_mut().zip(Side::BOTH) {
             let transport = record.streams.get(bundle::transport(protection, index));
             if let (Keys::Dtls { agreed, .. }, Some(stream)) = (&mut protection.keys, transport) {
                 agreed.clone_from(if side == Side::A {

@@ -85,7 +85,7 @@ fn is_known(cx: &Cx<'_>, request: &Message, aor: &str) -> bool {
     let watches = request.method() == Some(&Method::Subscribe);
     is_user(cx, aor)
         || is_list
-        || (watches && service::find(cx, |it| it.is_key_lit(cx, aor)).is_some())
+        || (watches && service::find(cx, |it| it.is_blf_on(cx, aor)).is_some())
 }
 
 fn is_user(cx: &Cx<'_>, aor: &str) -> bool {

@@ -5,7 +5,7 @@ use crate::env::{Cx, Refuse, users_trunk};
 use crate::inbound::originator::Originator;
 use crate::net::Flow;
 use crate::presence::KeyChange;
-use crate::registrar::Wish;
+use crate::registrar::SettingsChange;
 use crate::setup::codes;
 use crate::setup::forward::settings_of;
 use crate::sip::Message;
@@ -21,12 +21,14 @@ pub(super) fn carry_out(
     press: &KeyChange,
 ) {
     let before = settings_of(cx, aor).unwrap_or_default();
-    let wish = press.wish(&before);
+    let settings_change = press.settings_change(&before);
     // Some phones report each state that they receive, so a write would make a loop among them.
-    if wish != Wish::Incomplete && codes::settings_after(cx, aor, &wish) == *before {
+    if settings_change != SettingsChange::Incomplete
+        && codes::settings_after(cx, aor, &settings_change) == *before
+    {
         return;
     }
-    match change(cx, aor, request, flow, &wish) {
+    match change(cx, aor, request, flow, &settings_change) {
         Ok(()) => super::note_settings(cx, aor),
         Err(Refuse { status, reason, .. }) => {
             tracing::info!(user = aor, status, reason, "a DND or forwarding key is refused");
@@ -42,11 +44,11 @@ fn change(
     aor: &str,
     request: &Message,
     flow: &Flow,
-    wish: &Wish,
+    settings_change: &SettingsChange,
 ) -> Result<(), Refuse> {
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
     let trunk = trunk.ok_or_else(|| Refuse::new(403, ""))?;
     let owner = Owner::new(cx.env.config.registrar.as_ref(), trunk, Some(UserId::new(aor)));
     let by = Originator::of_owner(cx, owner);
-    codes::change(cx, &by, request, wish)
+    codes::change(cx, &by, request, settings_change)
 }

@@ -70,14 +70,18 @@ pub(super) fn envelope(
     };
     let pai_user = numbers.and_then(|numbers| numbers.pai.as_deref());
     let is_apart = numbers.is_some_and(|numbers| numbers.is_apart);
-    let way = Crossing { pai_user, is_apart, ..Crossing::new(&from.config, to, &host) };
-    Some(Box::new(Envelope { from: name.into(), called, headers: crossing_headers(request, &way) }))
+    let crossing = Crossing { pai_user, is_apart, ..Crossing::new(&from.config, to, &host) };
+    Some(Box::new(Envelope {
+        from: name.into(),
+        called,
+        headers: crossing_headers(request, &crossing),
+    }))
 }
 
-fn crossing_headers(request: &Message, way: &Crossing<'_>) -> Box<str> {
+fn crossing_headers(request: &Message, crossing: &Crossing<'_>) -> Box<str> {
     let mut out = Builder::lines();
     // The delivery has a Date of its own.
-    hide::cross_but(&mut out, request, way, HeaderName::Date);
+    hide::cross_but(&mut out, request, crossing, HeaderName::Date);
     let text = out.finish();
     let lines = text.strip_suffix(b"Content-Length: 0\r\n\r\n").unwrap_or_default();
     String::from_utf8_lossy(lines).into()

@@ -87,7 +87,7 @@ pub(crate) fn note_settings(cx: &mut Cx<'_>, aor: &str) {
     }
     let settings = settings_of(cx, aor);
     // The key of a service is lit like that of a user who does not want to be disturbed.
-    let is_on = match service::find(cx, |service| service.is_key_lit(cx, aor)) {
+    let is_on = match service::find(cx, |service| service.is_blf_on(cx, aor)) {
         Some((_, is_lit)) => is_lit,
         None => settings.as_ref().is_some_and(|settings| settings.do_not_disturb),
     };

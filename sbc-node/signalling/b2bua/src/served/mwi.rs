@@ -25,7 +25,7 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>, 
         // A phone that misses it gets the state at the next change, or when it starts or moves.
         let id = cx.next_id();
         if super::notify::write_notify(cx, &notify, Purpose::UnsolicitedMwi(id)).is_some() {
-            let pending = PendingMwi { aor: aor.into(), flow: notify.way.flow, retries };
+            let pending = PendingMwi { aor: aor.into(), flow: notify.route.flow, retries };
             cx.users.unsolicited_mwi.insert(id, pending);
         }
     }
@@ -38,7 +38,7 @@ fn unsolicited(cx: &mut Cx<'_>, aor: &str, phone: Phone, waiting: Mwi) -> Notify
     let dialog = wire::uac_dialog(cx, hint, [name.clone(), name, phone.contact.into()]);
     Notify {
         dialog: Dialog { local_seq: 1, routes: phone.path, secure, ..dialog },
-        way: WatcherRoute { flow: phone.flow, natted: phone.by_flow },
+        route: WatcherRoute { flow: phone.flow, natted: phone.by_flow },
         event: "message-summary".into(),
         state: "active".to_owned(),
         call_info: None,

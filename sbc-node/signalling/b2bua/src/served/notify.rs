@@ -21,8 +21,8 @@ pub(super) fn send_notify(cx: &mut Cx<'_>, key: WatcherKey, notify: &Notify) {
 
 /// Sends a NOTIFY; `None` if that is not possible.
 pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, mut purpose: Purpose) -> Option<()> {
-    let Notify { dialog, way, .. } = notify;
-    let hop = path(cx, dialog, way);
+    let Notify { dialog, route, .. } = notify;
+    let hop = path(cx, dialog, route);
     let hint = ShardHint::of_tag(dialog.local_tag.as_bytes())?;
     let method = Method::Notify;
     let seq = dialog.local_seq;
@@ -41,21 +41,21 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, mut purpose: Purpos
     } else {
         out.finish_with(&notify.content_type, &notify.body)
     };
-    debug_assert_eq!(way.flow.interface, hop.interface);
+    debug_assert_eq!(route.flow.interface, hop.interface);
     let dest = wire::destination(&hop);
     if let Purpose::Notify { is_fragmented, .. } = &mut purpose {
-        *is_fragmented = way.needs_fragments(&data);
+        *is_fragmented = route.needs_fragments(&data);
     }
-    super::send_by_route(cx, way, Sent { method, branch, dest, data, purpose, timeout: None })
+    super::send_by_route(cx, route, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
 /// The path to a watcher: to its Contact, or back where it subscribed from.
-fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
-    let back = wire::hop_of_flow(&way.flow);
-    if way.natted || way.flow.conn.is_some() {
+fn path(cx: &Cx<'_>, dialog: &Dialog, route: &WatcherRoute) -> PeerPath {
+    let back = wire::hop_of_flow(&route.flow);
+    if route.natted || route.flow.conn.is_some() {
         return back;
     }
-    let Flow { interface, transport, local, .. } = way.flow;
+    let Flow { interface, transport, local, .. } = route.flow;
     match wire::next_hop_of(dialog.next_hop(), interface, transport, dialog.secure) {
         NextHop::Address(target) => {
             let target = Target { local: Some(local), ..target };

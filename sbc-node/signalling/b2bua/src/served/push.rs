@@ -2,7 +2,7 @@
 //! server once for each call, and answers the calls that wait when the phone registers, or when they have waited
 //! long enough. It also wakes phones for messages, and before their registration ends.
 
-use crate::consult::{Question, Wake, WakeCall, WakeReason};
+use crate::consult::{ServiceQuery, Wake, WakeCall, WakeReason};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::env::{Cx, Sleeper};
 use crate::registrar::{Device, LocatedContact, PushTarget};
@@ -66,8 +66,8 @@ fn send(
     call: Option<WakeCall>,
 ) -> ResolveId {
     let id = ResolveId(cx.next_id());
-    let question = Box::new(Question::Push(Wake { user: aor.into(), target, reason, call }));
-    cx.env.out.push_back(Output::Ask { id, question });
+    let query = Box::new(ServiceQuery::Push(Wake { user: aor.into(), target, reason, call }));
+    cx.env.out.push_back(Output::Ask { id, query });
     id
 }
 

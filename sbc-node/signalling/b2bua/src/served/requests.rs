@@ -66,7 +66,7 @@ pub fn takes(
         Ok(sender_aor) => {
             let envelope = messages::envelope(cx, message, &sender.trunk, None, &aor);
             let other = service::find(cx, |service| service.served_address(cx, message, &aor));
-            let question = Ask {
+            let query = Ask {
                 aor: other.map_or(aor, |(_, address)| address),
                 message: message.clone(),
                 flow: incoming.flow,
@@ -75,7 +75,7 @@ pub fn takes(
                 envelope,
                 is_copy: false,
             };
-            ask(cx, pending, &sender.trunk, question);
+            ask(cx, pending, &sender.trunk, query);
         }
         Err(answer) => respond(cx, &pending, &sender.trunk, &answer),
     }
@@ -167,7 +167,7 @@ pub(super) fn allowed(
 fn ask(cx: &mut Cx<'_>, pending: PendingRequest, trunk: &Arc<Trunk>, ask: Ask) {
     let owner = users::owner(cx, &ask.aor);
     let own = cx.env.node.shard();
-    // A subscription to a shared line may have to wait for its service, so it always takes the way between shards.
+    // A subscription to a shared line may have to wait for its service, so it always takes the path between shards.
     let may_wait = ask.message.method() == Some(&Method::Subscribe)
         && Package::of(&ask.message).is_some_and(Package::is_of_shared_line);
     if owner == own && !may_wait {
@@ -300,7 +300,7 @@ pub fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
     let Some(envelope) = messages::envelope(cx, request, from, Some(to), &aor) else {
         return false;
     };
-    let question = Ask {
+    let query = Ask {
         aor: aor.into(),
         message: request.clone(),
         flow: pending.flow,
@@ -310,14 +310,14 @@ pub fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
         is_copy: is_taken,
     };
     if !is_taken {
-        ask(cx, pending.again(), from, question);
+        ask(cx, pending.again(), from, query);
     } else if device == Device::Any {
-        let shard = users::owner(cx, &question.aor);
+        let shard = users::owner(cx, &query.aor);
         // Nobody waits for the answer; the id is unused.
         let id = ResolveId(cx.next_id());
         cx.send_to_shard(
             shard,
-            Input::Serve { from: cx.env.node.shard(), id, ask: Box::new(question) },
+            Input::Serve { from: cx.env.node.shard(), id, ask: Box::new(query) },
         );
     }
     !is_taken

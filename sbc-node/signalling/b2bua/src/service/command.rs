@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::call::CallKey;
-use crate::consult::Question;
+use crate::consult::ServiceQuery;
 use crate::contract::{CdrBot, EndedBy};
 use crate::media::{Play, Side};
 use crate::presence::PresenceReply;
-use crate::queues::{Address, QueueOutcome, QueueVisit};
+use crate::queues::{Address, QueueEntry, QueueOutcome};
 
 /// A change to one call. The commands of a list run in order, and a transfer that cannot begin ends the list.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub enum Command {
 pub struct RingTarget {
     pub ring: Duration,
     /// The queue entry in the CDR of the new call.
-    pub entry: Box<QueueVisit>,
+    pub entry: Box<QueueEntry>,
 }
 
 /// The result of a component's command.
@@ -51,7 +51,7 @@ pub enum ShardCommand {
     WithdrawDial(CallKey),
     /// Keeps a bot's report for the CDR. This is no event of the call, so it causes no write of its record.
     SetBotRecord(CallKey, Box<CdrBot>),
-    /// Updates the BLF state of these addresses; see [`is_key_lit`](super::CallService::is_key_lit).
+    /// Updates the BLF state of these addresses; see [`is_blf_on`](super::CallService::is_blf_on).
     RefreshKeys(Vec<String>),
 }
 
@@ -94,6 +94,6 @@ pub struct Confirmation {
 #[derive(Debug)]
 pub enum SubscriptionStep {
     /// The request waits for the reply to this query.
-    Wait(Question),
+    Wait(ServiceQuery),
     Reject(PresenceReply),
 }

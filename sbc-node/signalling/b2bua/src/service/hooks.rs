@@ -7,9 +7,9 @@ use super::context::ServiceContext;
 use super::view::{IncomingInvite, OutgoingInvite, ServedCall, ServedLeg};
 use crate::call::CallKey;
 use crate::call_id::CallId;
-use crate::consult::{Question, Reply};
+use crate::consult::{Reply, ServiceQuery};
 use crate::contract::{
-    AttemptCause, ComponentOrder, Config, EndCause, Obstacle, PickupQuery, ReplicatedCall,
+    AttemptCause, ComponentCommand, Config, EndCause, Obstacle, PickupQuery, ReplicatedCall,
 };
 use crate::media::{Digit, Side};
 use crate::presence::{Ask, PresenceReply};
@@ -42,7 +42,7 @@ pub trait CallService: Send {
         &mut self,
         cx: &mut dyn ServiceContext,
         find: FindCall<'_, '_>,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
         None
     }
@@ -127,7 +127,7 @@ pub trait CallService: Send {
         cx: &dyn ServiceContext,
         call: CallKey,
         user: &UserId,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         None
     }
 
@@ -141,7 +141,7 @@ pub trait CallService: Send {
         &mut self,
         cx: &dyn ServiceContext,
         invite: OutgoingInvite<'_>,
-    ) -> Option<Question> {
+    ) -> Option<ServiceQuery> {
         None
     }
 
@@ -225,7 +225,7 @@ pub trait CallService: Send {
     fn dial_begun(
         &mut self,
         cx: &mut dyn ServiceContext,
-        command: &ComponentOrder,
+        command: &ComponentCommand,
         call: Option<CallKey>,
     ) {
     }
@@ -273,7 +273,7 @@ pub trait CallService: Send {
     }
 
     /// Whether the BLF key with this address is lit; `None` unless the address is a key of this service.
-    fn is_key_lit(&self, cx: &dyn ServiceContext, aor: &str) -> Option<bool> {
+    fn is_blf_on(&self, cx: &dyn ServiceContext, aor: &str) -> Option<bool> {
         None
     }
 

@@ -273,7 +273,7 @@ impl<'a> OutgoingInvite<'a> {
 
     /// Whether this is the call to a transfer target, or a consultation call.
     pub fn is_for_transfer(self) -> bool {
-        self.setup.referred.is_some() || self.setup.is_briefing
+        self.setup.referred.is_some() || self.setup.is_consultation
     }
 
     /// Whether the SBC has begun the call, and calls its first party.

@@ -8,7 +8,7 @@ use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::signature::SignedCall;
-use super::{preconditions, users, visit};
+use super::{preconditions, queue_entry, users};
 use crate::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, QueueStay, Recipient, Scripted,
 };
@@ -100,7 +100,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// Gives the call its P-Charging-Vector for the new leg `b`, before the question about its credit.
+    /// Gives the call its P-Charging-Vector for the new leg `b`, before the query about its credit.
     fn make_vector(&mut self, cx: &Cx<'_>, b: &Leg) {
         if b.trunk.config.charging_vector.is_none() && self.account.facts.billing().vector.is_none()
         {
@@ -173,7 +173,13 @@ impl Dialer<'_> {
         }
         if let Some(referred) = &setup.referred {
             referred.name_target(setup.invite(), hop, &mut dialog);
-            visit::show_queue(cx, self.account.facts.billing(), hop, user.as_ref(), &mut dialog);
+            queue_entry::show_queue(
+                cx,
+                self.account.facts.billing(),
+                hop,
+                user.as_ref(),
+                &mut dialog,
+            );
         }
         let is_member = setup.search.redirections.member_ring.is_some();
         let preconditions = preconditions::of_target(&hop.trunk.config, attempt, is_member);
@@ -248,7 +254,7 @@ impl Dialer<'_> {
                 None => &self.account.a.trunk.config,
             },
             to: hop,
-            way: &leg.hop,
+            peer_path: &leg.hop,
             emergency: search.plan.emergency,
             min_se: leg.dialog.min_se(),
             replaced: setup.replaced.as_ref(),

@@ -51,7 +51,7 @@ pub(crate) fn may_call_back(cx: &mut Cx<'_>, queue: &UserId, to: &str) -> bool {
 }
 
 /// The trunk and the flow for the call to an agent; `None` if this node makes no calls at the moment.
-pub(crate) fn way_to_agents(cx: &Cx<'_>) -> Option<(Arc<Trunk>, Flow)> {
+pub(crate) fn trunk_to_agents(cx: &Cx<'_>) -> Option<(Arc<Trunk>, Flow)> {
     let trunk = first_trunk(cx)?.clone();
     let flow = own_flow(cx, &trunk)?;
     let group = cx.listener(&wire::hop_of_flow(&flow))?.group;
@@ -72,7 +72,7 @@ pub(crate) struct AgentCall {
 impl AgentCall {
     /// `None` if this node makes no calls at the moment.
     pub(crate) fn new(cx: &mut Cx<'_>, dial: Dial) -> Option<AgentCall> {
-        let (trunk, flow) = way_to_agents(cx)?;
+        let (trunk, flow) = trunk_to_agents(cx)?;
         let uri = uri_of(&dial.first);
         let invite = own_invite(cx, &trunk, &uri, &dial.from)?;
         let owner = Owner::new(None, trunk, Some(UserId::new(&*dial.owner)));

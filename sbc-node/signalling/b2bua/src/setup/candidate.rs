@@ -8,9 +8,9 @@
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
 use super::announce::announcement;
-use super::invite::{self, Accepted, Briefing, NewCall, NotYet, Treatment};
+use super::invite::{self, Accepted, ConsultingCall, NewCall, NotYet, Treatment};
 use super::{blocked, codes, pickup, replacing, screening, signature, users, verstat};
-use crate::consult::{Decision, Findings, Question, Reply, Subject};
+use crate::consult::{Decision, Findings, Reply, ServiceQuery, Subject};
 use crate::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
     new_call_id,
@@ -33,7 +33,7 @@ impl Candidate {
     pub(crate) fn received(
         cx: &mut Cx<'_>,
         mut request: InboundRequest,
-        briefing: Option<Box<Briefing>>,
+        consulting_call: Option<Box<ConsultingCall>>,
         calls: &impl CallViews,
     ) -> Option<NewCall> {
         let sender = match users::sender(cx, &request.incoming()) {
@@ -86,8 +86,8 @@ impl Candidate {
             routed: None,
             pickup: None,
         });
-        if let Some(briefing) = briefing {
-            return candidate.brief(cx, briefing, calls.len());
+        if let Some(consulting_call) = consulting_call {
+            return candidate.start_consultation(cx, consulting_call, calls.len());
         }
         if let Err(refuse) = replacing::address_user(cx, calls, &mut candidate) {
             return candidate.refused(cx, refuse);
@@ -131,8 +131,8 @@ impl Candidate {
         if !screened || (self.emergency && !screening::covers(cx, &self)) {
             return self.apply_screening(cx, calls);
         }
-        let question = Question::Screen(Subject { lookups, ..self.subject() });
-        self.wait(cx, question, None)?.apply_screening(cx, calls)
+        let query = ServiceQuery::Screen(Subject { lookups, ..self.subject() });
+        self.wait(cx, query, None)?.apply_screening(cx, calls)
     }
 
     fn apply_screening(mut self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
@@ -204,7 +204,7 @@ impl Candidate {
                 self.admit(cx, calls)
             }
             HookResult::Waits(ticket, look_up) => {
-                let candidate = self.wait(cx, Question::LookUp(look_up), Some(ticket))?;
+                let candidate = self.wait(cx, ServiceQuery::LookUp(look_up), Some(ticket))?;
                 let script = cx.env.script.as_mut()?;
                 let result = script.resume(ticket, Err("too many look-ups wait".into()));
                 candidate.scripted(cx, result, calls)
@@ -243,7 +243,7 @@ impl Candidate {
                     self.controlled_route = Some(route.clone());
                     let subject = self.subject();
                     self =
-                        self.wait(cx, Question::Control { application, subject, route }, None)?;
+                        self.wait(cx, ServiceQuery::Control { application, subject, route }, None)?;
                 }
             }
         }
@@ -253,10 +253,10 @@ impl Candidate {
     fn wait(
         self: Box<Self>,
         cx: &mut Cx<'_>,
-        question: Question,
+        query: ServiceQuery,
         ticket: Option<u64>,
     ) -> Option<Box<Self>> {
-        match cx.ask(question, Waiter::Candidate { candidate: self, ticket }) {
+        match cx.ask(query, Waiter::Candidate { candidate: self, ticket }) {
             Err(Waiter::Candidate { candidate, .. }) => Some(candidate),
             Ok(()) | Err(_) => None,
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::call::{CallAccount, Clearance, Contact, Initiation, Owner, Redirection, Search};
-use crate::consult::{Decision, Question, Reply, Subject};
+use crate::consult::{Decision, Reply, ServiceQuery, Subject};
 use crate::env::{Cx, Refuse, Waiter};
 use crate::inbound::originator::{Originator, application_for};
 use crate::inbound::tenancy;
@@ -82,8 +82,8 @@ impl Search {
         {
             let subject = Subject::of(call.key.id, by.trunk().name().clone(), source, &invite);
             let subject = Subject { user, ..subject };
-            let question = Question::Control { application, subject, route: plan.route.clone() };
-            if cx.ask(question, Waiter::Contact { call: call.key, ticket: None }).is_ok() {
+            let query = ServiceQuery::Control { application, subject, route: plan.route.clone() };
+            if cx.ask(query, Waiter::Contact { call: call.key, ticket: None }).is_ok() {
                 contact.clearance = Clearance::Waiting { invite, route: Some(plan.route) };
                 return Ok(None);
             }
@@ -237,7 +237,7 @@ fn scripted(
             }
             HookResult::Waits(ticket, look_up) => {
                 let waiter = Waiter::Contact { call: call.key, ticket: Some(ticket) };
-                if cx.ask(Question::LookUp(look_up), waiter).is_ok() {
+                if cx.ask(ServiceQuery::LookUp(look_up), waiter).is_ok() {
                     return Clearance::Waiting { invite, route: None };
                 }
                 let Some(script) = &mut cx.env.script else { break Decision::None };
@@ -264,7 +264,7 @@ fn plan(
     let chosen = contact.rerouted_to.as_deref().unwrap_or(number);
     let emergency = query.emergency || cx.env.routing.table().is_emergency(chosen);
     let query = RouteQuery { emergency, full, ..query };
-    let routed = by.route(cx, contact.way, &query, decision);
+    let routed = by.route(cx, contact.initiation, &query, decision);
     // A phone can redirect only to numbers and users; a server may also choose the trunk.
     if contact.from.config.users || *decision != Decision::None {
         return routed;
@@ -281,7 +281,9 @@ fn plan(
     let number = match routed {
         // In a REFER, only a URI without a number addresses the referring trunk itself: its
         // parameters identify the target.
-        _ if contact.way.is_transfer() && (!number.is_empty() || trunk.id != contact.from.id) => {
+        _ if contact.initiation.is_transfer()
+            && (!number.is_empty() || trunk.id != contact.from.id) =>
+        {
             return routed;
         }
         // A route for numbers does not apply to such a URI, but one that blocks the party does.
@@ -291,7 +293,9 @@ fn plan(
             return Err(refuse);
         }
         // A redirection does not reach numbers that its user may not call.
-        Err(refuse) if !contact.way.is_transfer() && refuse.cause != Some(RejectCause::NoTrunk) => {
+        Err(refuse)
+            if !contact.initiation.is_transfer() && refuse.cause != Some(RejectCause::NoTrunk) =>
+        {
             return Err(refuse);
         }
         // The redirecting server knows which format this trunk wants, so the number is not translated.

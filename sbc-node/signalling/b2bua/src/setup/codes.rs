@@ -14,7 +14,7 @@ use crate::inbound::originator::Originator;
 use crate::media::StreamKind;
 use crate::message::{body, wire};
 
-use crate::registrar::{UserSettings, Wish};
+use crate::registrar::{SettingsChange, UserSettings};
 use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
 use crate::service::{self, Rejection};
@@ -22,7 +22,7 @@ use crate::sip::{HeaderName, Message};
 
 /// A feature code that a user has dialled.
 pub(super) enum Code {
-    Settings(Wish),
+    Settings(SettingsChange),
     /// The digits of a code that a service carries out.
     Service(String),
 }
@@ -48,8 +48,8 @@ pub(super) fn carry_out(
 ) -> Option<NewCall> {
     let checked = invite::check(cx, &candidate, calls);
     let done = checked.and_then(|()| match code {
-        Code::Settings(wish) => {
-            change(cx, &candidate.originator(), &candidate.request.message, wish)
+        Code::Settings(settings_change) => {
+            change(cx, &candidate.originator(), &candidate.request.message, settings_change)
         }
         Code::Service(dialled) => pass_to_service(cx, &candidate, dialled),
     });
@@ -74,19 +74,19 @@ pub(crate) fn change(
     cx: &mut Cx<'_>,
     by: &Originator,
     request: &Message,
-    wish: &Wish,
+    settings_change: &SettingsChange,
 ) -> Result<(), Refuse> {
     let user = by.user().ok_or_else(|| Refuse::new(403, ""))?;
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return Err(Refuse::new(404, "")) };
     let aor = registrar.users.main_address(user.aor());
-    if *wish == Wish::Incomplete {
+    if *settings_change == SettingsChange::Incomplete {
         return Err(Refuse::new(484, ""));
     }
-    if let Wish::Forward { to: Some(to), .. } = wish {
+    if let SettingsChange::Forward { to: Some(to), .. } = settings_change {
         clearance::check_forwarding(cx, by, request, user, to)?;
     }
-    let settings = settings_after(cx, aor, wish);
+    let settings = settings_after(cx, aor, settings_change);
     let full = |_| Refuse::new(503, "Too Many Settings");
     registrar.settings.set(aor, Some(settings.clone())).map_err(full)?;
     cx.event(Event::UserSettings { aor: aor.into(), settings: Box::new(settings) });
@@ -94,10 +94,14 @@ pub(crate) fn change(
 }
 
 /// The settings that a user would have after a change.
-pub(crate) fn settings_after(cx: &Cx<'_>, aor: &str, wish: &Wish) -> UserSettings {
+pub(crate) fn settings_after(
+    cx: &Cx<'_>,
+    aor: &str,
+    settings_change: &SettingsChange,
+) -> UserSettings {
     let entry = cx.env.config.registrar.as_ref().and_then(|config| config.users.owner(aor));
     let configured = entry.and_then(|user| user.settings.clone()).unwrap_or_default();
-    settings_of(cx, aor).unwrap_or_default().after(wish, &configured)
+    settings_of(cx, aor).unwrap_or_default().after(settings_change, &configured)
 }
 
 impl Setup {

@@ -90,12 +90,19 @@ impl Setup {
             // The trunk of the best failure, not the last one tried, decides which headers may cross.
             let from = self.search.failure.as_ref().and_then(|failure| failure.trunk.as_ref());
             let from = from.unwrap_or(&a.trunk);
-            let way = Crossing::new(&from.config, &a.trunk.config, &listener.advertise_host);
+            let crossing = Crossing::new(&from.config, &a.trunk.config, &listener.advertise_host);
             let is_apart = self.search.plan.targets.iter().any(|hop| hop.numbers.is_apart);
-            let way = Crossing { is_apart, ..way };
-            hide::cross_but(&mut out, message, &way, failure::held_back(message));
+            let crossing = Crossing { is_apart, ..crossing };
+            hide::cross_but(&mut out, message, &crossing, failure::held_back(message));
             let domain = self.search.redirections.passed.as_deref();
-            redirect::contacts(cx, &mut out, (status, message), listener, (from, domain), &way);
+            redirect::contacts(
+                cx,
+                &mut out,
+                (status, message),
+                listener,
+                (from, domain),
+                &crossing,
+            );
         }
         charging_vector::write_response(&mut out, a, facts.billing());
         out.finish()

@@ -12,9 +12,11 @@ impl Setup {
     pub(crate) fn group_progress(&self, cx: &Cx<'_>) -> Option<GroupProgress> {
         let redirections = &self.search.redirections;
         let ring = redirections.member_ring?;
-        let left = |way| {
+        let left = |initiation| {
             redirections.left.iter().rev().filter_map(move |next| match next {
-                Redirection::Contact(next) => (next.way == way).then(|| next.uri.to_string()),
+                Redirection::Contact(next) => {
+                    (next.initiation == initiation).then(|| next.uri.to_string())
+                }
                 Redirection::Plan(_) => None,
             })
         };

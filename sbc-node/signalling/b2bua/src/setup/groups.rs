@@ -5,7 +5,7 @@
 //! answer (`shard/waiting_room.rs`); the service of queues goes on from there.
 
 use super::redirect::diverting_uri;
-use super::{loops, users, visit};
+use super::{loops, queue_entry, users};
 use crate::call::{
     Contact, Diverted, Failure, Initiation, Member, Owner, QueueStay, Redirection, Search,
 };
@@ -16,7 +16,7 @@ use crate::inbound::permission::first_trunk;
 use crate::parts::Dialer;
 use crate::presence::uri_of;
 use crate::queues::{
-    Address, InheritedPlace, Queue, QueueOutcome, QueuePlan, QueueVisit, RingGroup, RingOrder,
+    Address, InheritedPosition, Queue, QueueEntry, QueueOutcome, QueuePlan, RingGroup, RingOrder,
 };
 use crate::registrar::is_public_number;
 use crate::routing::{Claims, TrunkConfig};
@@ -86,9 +86,10 @@ impl Dialer<'_> {
             ));
         }
         let fallback = group.fallback.as_ref();
-        let way = Initiation::GroupFallback;
+        let initiation = Initiation::GroupFallback;
         contacts.extend(
-            fallback.and_then(|to| search.contact_of(cx, way, name, uri_of(to), "no-answer")),
+            fallback
+                .and_then(|to| search.contact_of(cx, initiation, name, uri_of(to), "no-answer")),
         );
         self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
     }
@@ -97,14 +98,14 @@ impl Dialer<'_> {
         if queue.is_slot && !self.is_parked_in(cx, name) {
             return self.divert(cx, number, Vec::new(), Failure::own(404, AttemptCause::Offline));
         }
-        let visit = |outcome| QueueVisit::new(name.into(), outcome);
-        // The transferor was let in, and has waited for this place.
-        if let Some(place) = self.inherited_place(name) {
-            let visit = QueueVisit { inherited: Some(place), ..visit(QueueOutcome::Other) };
-            return self.call_waiting_room(cx, number, name, visit);
+        let entry = |outcome| QueueEntry::new(name.into(), outcome);
+        // The transferor was let in, and has waited for this position.
+        if let Some(position) = self.inherited_position(name) {
+            let entry = QueueEntry { inherited: Some(position), ..entry(QueueOutcome::Other) };
+            return self.call_waiting_room(cx, number, name, entry);
         }
         let Some((_, outcome)) = service::find(cx, |it| it.turns_away(cx, name.aor())) else {
-            return self.call_waiting_room(cx, number, name, visit(QueueOutcome::Other));
+            return self.call_waiting_room(cx, number, name, entry(QueueOutcome::Other));
         };
         // The reason is that of the Diversion header for the queue's fallback (RFC 5806 §4).
         let (reason, failure) = if outcome == QueueOutcome::Full {
@@ -114,21 +115,21 @@ impl Dialer<'_> {
         } else {
             ("unavailable", Failure::own(480, AttemptCause::Forwarded))
         };
-        self.account.facts.queued(visit(outcome));
+        self.account.facts.queued(entry(outcome));
         // The user that tries to park a call in a taken slot keeps the call.
         let fallback = if queue.is_slot { None } else { queue.fallback.as_ref() };
-        let way = Initiation::GroupFallback;
-        let contact =
-            fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, uri_of(to), reason));
+        let initiation = Initiation::GroupFallback;
+        let contact = fallback
+            .and_then(|to| self.setup.search.contact_of(cx, initiation, name, uri_of(to), reason));
         self.divert(cx, number, Vec::from_iter(contact), failure);
     }
 
-    /// The place of the transferor's own call in this queue, if that waits on another node. On this node the
+    /// The position of the transferor's own call in this queue, if that waits on another node. On this node the
     /// two calls are joined instead (`calls/join.rs`).
-    fn inherited_place(&self, name: &UserId) -> Option<InheritedPlace> {
+    fn inherited_position(&self, name: &UserId) -> Option<InheritedPosition> {
         self.setup.referred.as_ref()?;
-        let (queue, place) = self.setup.replaced.as_ref()?.waits_in.as_deref()?;
-        (**queue == *name.aor()).then_some(*place)
+        let (queue, position) = self.setup.replaced.as_ref()?.waits_in.as_deref()?;
+        (**queue == *name.aor()).then_some(*position)
     }
 
     /// Whether the call may enter a slot. Only a transfer to the slot itself parks a call, and no redirection
@@ -149,11 +150,11 @@ impl Dialer<'_> {
         cx: &mut Cx<'_>,
         number: u16,
         name: &UserId,
-        mut visit: QueueVisit,
+        mut entry: QueueEntry,
     ) {
         let from = self.setup.referred.as_ref().map_or(&self.account.a.trunk, |it| &it.trunk);
         let brought = self.setup.stay.as_deref().map_or(&[][..], QueueStay::context);
-        let context = visit::context_of(self.setup.invite(), &from.config, brought);
+        let context = queue_entry::context_of(self.setup.invite(), &from.config, brought);
         let room = cx.env.routing.table().trunk_of_leg(TrunkConfig::WAITING_ROOM).cloned();
         let at = self.setup.attempt(number).map(|attempt| attempt.hop);
         let hop = at.and_then(|at| self.setup.search.plan.targets.get_mut(at));
@@ -162,9 +163,9 @@ impl Dialer<'_> {
         };
         // No header crosses from one tenant to another.
         if !hop.numbers.is_apart {
-            visit.context = context;
+            entry.context = context;
         }
-        self.account.facts.queued(visit);
+        self.account.facts.queued(entry);
         *hop = hop.by_trunk(&room);
         name.name().clone_into(&mut hop.numbers.ruri);
         let next_hop = hop.next_hop(false);
@@ -203,7 +204,7 @@ impl Search {
     pub(super) fn contact_of(
         &self,
         cx: &Cx<'_>,
-        way: Initiation,
+        initiation: Initiation,
         by: &UserId,
         uri: String,
         reason: &str,
@@ -216,7 +217,7 @@ impl Search {
         diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
         let trunk = first_trunk(cx)?.clone();
         let forwarder = Owner::new(None, trunk.clone(), Some(by.clone()));
-        Some(Contact { diverted, ..Contact::new(way, uri.into(), trunk, Some(forwarder)) })
+        Some(Contact { diverted, ..Contact::new(initiation, uri.into(), trunk, Some(forwarder)) })
     }
 
     fn member_of(&self, cx: &Cx<'_>, by: &UserId, to: &str, member: Member) -> Option<Contact> {

@@ -40,15 +40,15 @@ pub(crate) enum Treatment {
     /// The targets of the plan are tried.
     Dial,
     /// The same for the target of a bot's warm transfer.
-    Brief(Box<Briefing>),
+    Consultation(Box<ConsultingCall>),
     /// The SBC answers a feature code itself.
     Confirm,
     /// The caller hears why it is refused.
     Announce(Box<Refuse>),
 }
 
-/// The call for which a person is briefed.
-pub(crate) struct Briefing {
+/// The call for which a person is consulted.
+pub(crate) struct ConsultingCall {
     pub(crate) of: CallId,
     /// The bot, as the transferor in that call.
     pub(crate) owner: Owner,
@@ -159,13 +159,13 @@ fn route(
     let emergency = query.emergency || candidate.emergency;
     let query = RouteQuery { emergency, full: candidate.claims.full(), ..query };
     let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
-    let way = match (&candidate.pickup, trunk.config.users) {
+    let initiation = match (&candidate.pickup, trunk.config.users) {
         (Some(_), _) if candidate.reserves_slot() => Initiation::Dial,
         (Some(_), _) => Initiation::Pickup,
         (None, true) => Initiation::Dial,
         (None, false) => Initiation::TrunkCall,
     };
-    let plan = originator.route(cx, way, &query, &candidate.decision);
+    let plan = originator.route(cx, initiation, &query, &candidate.decision);
     // An INVITE with Replaces may be connected all the same, see `Accepted::redirect`.
     let is_redirected = plan.as_ref().is_ok_and(|plan| plan.redirect.is_some())
         && !message.has(HeaderName::Replaces);
@@ -386,9 +386,9 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         identity: candidate.cdr_identity(),
         ..Billing::default()
     };
-    if let Treatment::Brief(briefing) = &service {
-        billing.user = briefing.owner.payer().map(Into::into);
-        billing.transfer_of = Some(briefing.of);
+    if let Treatment::Consultation(consulting_call) = &service {
+        billing.user = consulting_call.owner.payer().map(Into::into);
+        billing.transfer_of = Some(consulting_call.of);
     }
     let dialled = dialect::dialled_uri(received, &a.trunk.config);
     let mut facts = Facts::new(cx.unix_ms(), dialled, billing);
@@ -409,14 +409,18 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     setup.search.claims = accepted.claims;
     match service {
         Treatment::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
-        Treatment::Brief(briefing) => {
+        Treatment::Consultation(consulting_call) => {
             let target = received.request_uri_str().into();
-            setup.search.redirections =
-                Redirections::referred(Initiation::BotTransfer, target, briefing.owner, None);
-            setup.is_briefing = true;
+            setup.search.redirections = Redirections::referred(
+                Initiation::BotTransfer,
+                target,
+                consulting_call.owner,
+                None,
+            );
+            setup.is_consultation = true;
             setup.search.redirections.caller =
-                briefing.dial.as_ref().map(|it| it.caller_id.clone());
-            setup.bridged_dial = briefing.dial;
+                consulting_call.dial.as_ref().map(|it| it.caller_id.clone());
+            setup.bridged_dial = consulting_call.dial;
         }
         Treatment::Confirm => {}
         Treatment::Announce(why) => {
@@ -429,7 +433,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     service::each_of_calls(cx, |it, cx| it.call_began(cx, key, ServedLeg(&a), received));
     cx.env.dialogs.begun(a_tag, key, Side::A, 0);
     cx.env.stats.attempts += 1;
-    cx.env.wiretap.begin(cx.now, key.id, Destination::Flow(flow), received);
+    cx.env.tracer.begin(cx.now, key.id, Destination::Flow(flow), received);
     let mut identity = ConnectedIdentity::of(&candidate.request.message);
     // Later requests are compared with what the caller has written.
     identity.learn_asserted(&candidate.named);

@@ -2,7 +2,7 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `screening.rs`, `briefing.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `screening.rs`, `consultation.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `services.rs`, `signing_service.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `one_dialog.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
@@ -14,11 +14,11 @@ pub(crate) mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 mod blocked;
-mod briefing;
 pub(crate) mod callback;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
 pub(crate) mod codes;
+mod consultation;
 
 pub(crate) mod dial;
 mod end;
@@ -38,6 +38,7 @@ pub(crate) mod pickup;
 pub(crate) mod prack;
 mod preconditions;
 pub(crate) mod progress;
+mod queue_entry;
 pub(crate) mod redirect;
 pub(crate) mod redirect_server;
 mod replacing;
@@ -51,5 +52,4 @@ mod signing_service;
 pub(crate) mod targets;
 pub mod users;
 pub(crate) mod verstat;
-mod visit;
 mod waking;

@@ -8,7 +8,7 @@ use sbc_sip::lines::position;
 use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
-use super::{verstat, visit};
+use super::{queue_entry, verstat};
 use crate::call::{Diverted, Peer, PeerPath, PeerPreconditions, Referred};
 use crate::dialog::Dialog;
 use crate::env::Cx;
@@ -126,33 +126,37 @@ fn kept_domain(cx: &Cx<'_>, to: &TrunkConfig, uri: &str) -> Option<Host> {
 
 /// Writes the rest of an INVITE after the headers that begin each request.
 pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -> Bytes {
-    let Invite { message, from, to, way, emergency, replaced, diverted, offer, returns, .. } =
-        *invite;
+    let Invite {
+        message, from, to, peer_path, emergency, replaced, diverted, offer, returns, ..
+    } = *invite;
     let config = &to.trunk.config;
     invite_options(&mut out, invite);
     let kept = message.from().ok().and_then(|from| kept_domain(cx, config, from.uri_str));
     let kept = kept.filter(|_| config.from_domain.is_none());
-    if let Some(host) = kept.or_else(|| wire::named_host(cx, way, config)) {
+    if let Some(host) = kept.or_else(|| wire::named_host(cx, peer_path, config)) {
         let diverted = match invite.transferor {
             Some(transferor) if diverted.is_empty() => std::slice::from_ref(transferor),
             Some(_) | None => diverted,
         };
-        let way = Crossing::new(from, config, &host);
-        let way =
-            Crossing { pai_user: to.numbers.pai.as_deref(), is_apart: to.numbers.is_apart, ..way };
-        hide::diverted(&mut out, diverted, &way);
+        let crossing = Crossing::new(from, config, &host);
+        let crossing = Crossing {
+            pai_user: to.numbers.pai.as_deref(),
+            is_apart: to.numbers.is_apart,
+            ..crossing
+        };
+        hide::diverted(&mut out, diverted, &crossing);
         // All values of P-Asserted-Identity name one party (RFC 3325 §9.1).
         let but =
             if to.numbers.asserts_other { HeaderName::PAssertedIdentity } else { HeaderName::Via };
-        hide::cross_all(&mut out, message, &way, but, emergency);
-        hide::history(&mut out, message, diverted, &to.numbers.ruri, &way);
+        hide::cross_all(&mut out, message, &crossing, but, emergency);
+        hide::history(&mut out, message, diverted, &to.numbers.ruri, &crossing);
         write_caller(&mut out, message, (config, &to.numbers), &host);
         ims::assert_caller(&mut out, message, to);
     }
     if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);
     }
-    visit::write_context(&mut out, invite);
+    queue_entry::write_context(&mut out, invite);
     early_media::write_support(&mut out, message, from, config);
     charging_vector::write_request(&mut out, config, invite.vector);
     for (name, value) in &config.headers.set {

@@ -15,7 +15,7 @@ pub(crate) struct Invite<'a> {
     pub(crate) from: &'a TrunkConfig,
     /// The target, and the path to it.
     pub(crate) to: &'a crate::routing::Hop,
-    pub(crate) way: &'a PeerPath,
+    pub(crate) peer_path: &'a PeerPath,
     pub(crate) emergency: bool,
     /// The session interval that the target insists on.
     pub(crate) min_se: Option<u32>,

@@ -301,12 +301,7 @@ pub(super) fn claim(cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
 pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
     let Some(candidate) = take(cx, id) else { return };
     let request = &candidate.request;
-    cx.env.wiretap.begin(
-        cx.now,
-        candidate.id,
-        Destination::Flow(request.flow),
-        &candidate.received,
-    );
+    cx.env.tracer.begin(cx.now, candidate.id, Destination::Flow(request.flow), &candidate.received);
     cx.respond(Recipient::none(), request.server, 200, ok);
     let trunk = candidate.sender.trunk.name().clone();
     let mut cdr = Cdr {

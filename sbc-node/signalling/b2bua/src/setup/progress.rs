@@ -37,7 +37,7 @@ pub(crate) struct Provisional {
     /// The caller does not get it, as when it would have to be reliable and lacks the offer for that.
     is_held: bool,
     /// It has changed something that another node needs to carry the call on.
-    pub(crate) is_news: bool,
+    pub(crate) is_new: bool,
 }
 
 impl Responder<'_> {
@@ -71,13 +71,13 @@ impl Responder<'_> {
         }
         self.callee.learn(message);
         let sdp = self.early_sdp(cx, fork, message, rseq.is_some());
-        let is_news = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
+        let is_new = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
         // RFC 3262 §5: the first reliable response to an INVITE without an offer must have one.
         let has_offer = self.setup.offered || self.setup.fork(fork)?.offer_answer.described;
         let is_reliable = self.a.peer.rel100 && has_offer && rseq.is_some();
         let is_for_prack = is_reliable && !(self.setup.has_one_dialog && self.setup.offered);
         let is_held = self.setup.requires_100rel && !has_offer;
-        Some(Provisional { fork, rseq, sdp, is_for_prack, is_reliable, is_held, is_news })
+        Some(Provisional { fork, rseq, sdp, is_for_prack, is_reliable, is_held, is_new })
     }
 
     /// The caller of a ring group gets one early dialog, and no member's early media: that may be an
@@ -102,7 +102,7 @@ impl Responder<'_> {
             is_for_prack: false,
             is_reliable: false,
             is_held,
-            is_news: true,
+            is_new: true,
         })
     }
 
@@ -292,12 +292,12 @@ impl Responder<'_> {
         b: &Leg,
     ) -> Option<()> {
         let host = &cx.listener(&self.a.hop)?.advertise_host;
-        let way = Crossing {
+        let crossing = Crossing {
             private: self.callee.is_private(Some(&*self.a)),
             is_apart: tenancy::are_apart(cx, self.a.user.as_ref(), b.user.as_ref()),
             ..Crossing::new(&b.trunk.config, &self.a.trunk.config, host)
         };
-        hide::cross(out, message, &way);
+        hide::cross(out, message, &crossing);
         Some(())
     }
 }

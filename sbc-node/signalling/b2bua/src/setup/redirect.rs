@@ -49,12 +49,12 @@ const CONTACTS_MAX: usize = 8;
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.
     pub(crate) fn referred(
-        way: Initiation,
+        initiation: Initiation,
         uri: Box<str>,
         by: Owner,
         member: Option<Member>,
     ) -> Redirections {
-        let contact = Contact::new(way, uri, by.trunk.clone(), Some(by));
+        let contact = Contact::new(initiation, uri, by.trunk.clone(), Some(by));
         let contact = Contact { member, ..contact };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
@@ -98,7 +98,7 @@ impl Redirections {
 
     /// Whether that contact comes from a 3xx, a forwarding or a group, and not from the script.
     pub(super) fn is_diverting(&self) -> bool {
-        matches!(self.left.last(), Some(Redirection::Contact(next)) if next.way != Initiation::Reroute)
+        matches!(self.left.last(), Some(Redirection::Contact(next)) if next.initiation != Initiation::Reroute)
     }
 
     /// The number of extra targets that the call may try: a target that redirects a call has not
@@ -121,10 +121,10 @@ impl Redirections {
     fn is_new(&mut self, uri: UriRef<'_>) -> bool {
         let port = uri.port().unwrap_or(Transport::Udp.default_port());
         let host = uri.host().to_ascii_lowercase();
-        let place = format!("{}@{host}:{port}", uri.user_decoded()).into();
-        let new = !self.seen.contains(&place);
+        let location = format!("{}@{host}:{port}", uri.user_decoded()).into();
+        let new = !self.seen.contains(&location);
         if new {
-            self.seen.push(place);
+            self.seen.push(location);
         }
         new
     }
@@ -202,7 +202,7 @@ impl Search {
             // forwarder.
             None => self.redirections.forwarder.clone(),
         };
-        let way =
+        let initiation =
             if user.is_some() { Initiation::PhoneRedirect } else { Initiation::ServerRedirect };
         let dialled = self.invite.request_uri().ok();
         if let Some(uri) = dialled {
@@ -233,7 +233,7 @@ impl Search {
                     reason: reason(message, rang).into(),
                 });
             }
-            let contact = Contact::new(way, uri.into(), trunk.clone(), forwarder.clone());
+            let contact = Contact::new(initiation, uri.into(), trunk.clone(), forwarder.clone());
             contacts.push(Redirection::Contact(Box::new(Contact { diverted, ..contact })));
         }
         if contacts.is_empty() {
@@ -392,7 +392,7 @@ impl Search {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
         let sender = contact.fallback_of.as_ref().or(forwarder);
-        if let Some(user) = sender.filter(|_| !contact.way.is_transfer()) {
+        if let Some(user) = sender.filter(|_| !contact.initiation.is_transfer()) {
             // A call that goes on to its next contact counts once.
             self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
@@ -410,7 +410,7 @@ impl Search {
         let charged = user.as_deref().unwrap_or(by.trunk().name());
         let (permit, fraud_entry) =
             permission::admit(cx, &caller, charged, &plan, &mut self.claims)?;
-        if contact.way != Initiation::Reroute {
+        if contact.initiation != Initiation::Reroute {
             account.facts.redirected(&plan, by.owner());
         }
         self.controlled_routes.extend(controlled_route);
@@ -485,13 +485,13 @@ fn parks(cx: &Cx<'_>, contact: &Contact, invite: &Message, plan: &Plan) -> bool 
     let is_slot = |hop| {
         super::users::callee(cx, invite, plan, hop).is_some_and(|to| permission::is_slot(cx, &to))
     };
-    contact.way.is_transfer() && plan.fallback.is_none() && plan.targets.iter().all(is_slot)
+    contact.initiation.is_transfer() && plan.fallback.is_none() && plan.targets.iter().all(is_slot)
 }
 
 /// The refusal of a contact for the CDR. That of a transfer has the target as its dialled number already.
 fn grounds_of(refuse: Refuse, contact: &Contact) -> Option<Refused> {
     let mut about = refuse.about;
-    if !contact.way.is_transfer() {
+    if !contact.initiation.is_transfer() {
         let named = UriRef::parse(&contact.uri).map_or("", called);
         about.notes.push(format!("sent on to {}", contact.rerouted_to.as_deref().unwrap_or(named)));
     }
@@ -573,7 +573,7 @@ pub(crate) fn contacts(
     (status, message): (u16, &Message),
     at: &Listener,
     (from, domain): (&Trunk, Option<&str>),
-    way: &Crossing<'_>,
+    crossing: &Crossing<'_>,
 ) {
     if !(300..400).contains(&status) {
         return;
@@ -586,7 +586,7 @@ pub(crate) fn contacts(
             Some(host) if uri.is_sip() && is_ours(cx, from, uri) => {
                 format!("<{}>", Hosted { uri, user: uri.user(), host })
             }
-            Some(_) | None => refer_to::crossing(uri, way, at, None, ""),
+            Some(_) | None => refer_to::crossing(uri, crossing, at, None, ""),
         };
         match contact.params.get("q") {
             Some(q) => out.header(HeaderName::Contact, (&*shown, ";q=", q)),

@@ -73,7 +73,7 @@ fn record(cx: &mut Cx<'_>, candidate: &Candidate, accepted: &Accepted, response:
     let received = &candidate.received;
     let trunk = candidate.sender.trunk.name().clone();
     cx.env.stats.redirected += 1;
-    cx.env.wiretap.begin(cx.now, candidate.id, Destination::Flow(*flow), received);
+    cx.env.tracer.begin(cx.now, candidate.id, Destination::Flow(*flow), received);
     let mut cdr = Cdr {
         ended_by: EndedBy::Sbc(EndCause::Redirected),
         ..cdr_without_call(cx, candidate.id, trunk, flow, received, STATUS)
@@ -240,21 +240,21 @@ impl RedirectedCall<'_> {
     /// has to find the peer by it.
     fn uri_at(&self, hop: &Hop, sips: bool) -> String {
         let peer = hop.peer();
-        let mut place = String::new();
-        hop.ip().map_or_else(|| Host::Name(peer.host.clone()), Host::Ip).push_to(&mut place);
+        let mut host_part = String::new();
+        hop.ip().map_or_else(|| Host::Name(peer.host.clone()), Host::Ip).push_to(&mut host_part);
         if let Some(port) = peer.port {
-            place.push_str(&format!(":{port}"));
+            host_part.push_str(&format!(":{port}"));
         }
         if let Some(param) = peer.transport.and_then(Transport::uri_param).filter(|_| !sips) {
-            place.push_str(";transport=");
-            place.push_str(param);
+            host_part.push_str(";transport=");
+            host_part.push_str(param);
         }
-        self.uri.push_params(&mut place);
+        self.uri.push_params(&mut host_part);
         // The routing number belongs to the dialled number.
         let is_other = hop.chosen.as_ref().is_some_and(|chosen| chosen.called.is_some());
         let portability = if is_other { Portability::Removed } else { self.portability() };
         let user = self.user(&hop.numbers.ruri);
-        portability.sip_uri(if sips { "sips" } else { "sip" }, &user, &place)
+        portability.sip_uri(if sips { "sips" } else { "sip" }, &user, &host_part)
     }
 
     fn to_own_uri(&self, cx: &Cx<'_>, numbers: &Numbers, received: &Message) -> Response {
@@ -263,8 +263,8 @@ impl RedirectedCall<'_> {
         let portability = self.portability();
         let uri = match self.uri.scheme() {
             Scheme::Tel => format!("tel:{}", portability.user(&user)),
-            Scheme::Sip => portability.sip_uri("sip", &user, &place_of(self.uri)),
-            Scheme::Sips => portability.sip_uri("sips", &user, &place_of(self.uri)),
+            Scheme::Sip => portability.sip_uri("sip", &user, &host_part_of(self.uri)),
+            Scheme::Sips => portability.sip_uri("sips", &user, &host_part_of(self.uri)),
             // A service URN.
             Scheme::Other => self.uri.as_str().replace(['<', '>', '"'], ""),
         };
@@ -337,7 +337,7 @@ impl RedirectedCall<'_> {
         let claims = CallerClaims {
             attestation: self.source.attestation.level(|| owns(caller)),
             caller: caller.clone(),
-            way: signature::way(self.message, first, numbers, plain, &[]),
+            called_numbers: signature::called_numbers(self.message, first, numbers, plain, &[]),
             dialled: if diverting.is_some() { None } else { self.dialled.clone() },
             origid: self.origid.clone(),
         };
@@ -383,31 +383,31 @@ impl Portability<'_> {
         user
     }
 
-    /// `place` is the host with its port and the parameters of the URI.
-    fn sip_uri(self, scheme: &str, user: &str, place: &str) -> String {
+    /// `host_part` is the host with its port and the parameters of the URI.
+    fn sip_uri(self, scheme: &str, user: &str, host_part: &str) -> String {
         let user = self.user(user);
-        let mut place = self.without(place);
+        let mut host_part = self.without(host_part);
         if user.is_empty() {
-            return format!("{scheme}:{place}");
+            return format!("{scheme}:{host_part}");
         }
         // RFC 3261 §19.1.6: only a telephone number has parameters.
-        if user.contains(";npdi") && !place.to_ascii_lowercase().contains(";user=") {
-            place.push_str(";user=phone");
+        if user.contains(";npdi") && !host_part.to_ascii_lowercase().contains(";user=") {
+            host_part.push_str(";user=phone");
         }
-        format!("{scheme}:{user}@{place}")
+        format!("{scheme}:{user}@{host_part}")
     }
 }
 
 /// The host, port and parameters of a SIP URI, without its password and headers.
-fn place_of(uri: UriRef<'_>) -> String {
-    let mut place = String::new();
-    uri.ip().map_or_else(|| Host::Name(uri.host().into()), Host::Ip).push_to(&mut place);
+fn host_part_of(uri: UriRef<'_>) -> String {
+    let mut host_part = String::new();
+    uri.ip().map_or_else(|| Host::Name(uri.host().into()), Host::Ip).push_to(&mut host_part);
     if let Some(port) = uri.port() {
-        place.push_str(&format!(":{port}"));
+        host_part.push_str(&format!(":{port}"));
     }
     // No parameter may end the name-addr.
-    place.extend(uri.params().0.chars().filter(|c| !matches!(c, '<' | '>' | '"')));
-    place
+    host_part.extend(uri.params().0.chars().filter(|c| !matches!(c, '<' | '>' | '"')));
+    host_part
 }
 
 fn identities(passports: &[String]) -> impl Iterator<Item = (&str, &str)> {

@@ -6,7 +6,7 @@ use super::targets::Verdict;
 use crate::call::{
     CallAccount, Clearance, Contact, Initiation, Member, Redirection, Redirections, Search,
 };
-use crate::consult::{Decision, Destination, Question};
+use crate::consult::{Decision, Destination, ServiceQuery};
 use crate::env::{Cx, Waiter};
 use crate::hooks::scene_of;
 use crate::inbound::originator::Originator;
@@ -69,7 +69,7 @@ impl Search {
                 HookResult::Waits(ticket, look_up) => (ticket, look_up),
             };
             let waiter = Waiter::Failure { call: account.key, ticket, over };
-            if cx.ask(Question::LookUp(look_up), waiter).is_ok() {
+            if cx.ask(ServiceQuery::LookUp(look_up), waiter).is_ok() {
                 return Verdict::Waits;
             }
             let Some(script) = &mut cx.env.script else { return Verdict::Usual };

@@ -46,8 +46,8 @@ pub(super) struct SignedCall<'a> {
 pub(super) struct CallerClaims {
     pub(super) attestation: Attestation,
     pub(super) caller: String,
-    /// See [`way`].
-    pub(super) way: SmallVec<[String; 2]>,
+    /// See [`called_numbers`].
+    pub(super) called_numbers: SmallVec<[String; 2]>,
     /// See [`dialled_number`].
     pub(super) dialled: Option<String>,
     pub(super) origid: String,
@@ -164,7 +164,13 @@ impl<'a> SignedCall<'a> {
         Some(CallerClaims {
             attestation: claims.attestation,
             caller: claims.caller.clone(),
-            way: way(self.message, &first, &hop.numbers, hop.plain.as_deref(), diverted),
+            called_numbers: called_numbers(
+                self.message,
+                &first,
+                &hop.numbers,
+                hop.plain.as_deref(),
+                diverted,
+            ),
             dialled: None,
             origid: claims.origid.clone(),
         })
@@ -190,7 +196,13 @@ impl<'a> SignedCall<'a> {
         let diverted = &self.redirections.diverted;
         Some(CallerClaims {
             attestation: self.from.attestation.level(|| self.owns(cx, &caller)),
-            way: way(self.message, &numbers.to, numbers, self.to.plain.as_deref(), diverted),
+            called_numbers: called_numbers(
+                self.message,
+                &numbers.to,
+                numbers,
+                self.to.plain.as_deref(),
+                diverted,
+            ),
             dialled: dialled_number(self.message, self.dialled, self.from),
             origid: origid(self.id.0, self.started_ms),
             caller,
@@ -327,12 +339,12 @@ pub(super) fn passports(
     source: &TrunkConfig,
     theirs: &[&str],
 ) -> Passports {
-    let CallerClaims { attestation, caller: own, mut way, dialled, origid } = claims;
+    let CallerClaims { attestation, caller: own, mut called_numbers, dialled, origid } = claims;
     let mut passports = Passports::new();
     let caller = match signer.traced(theirs) {
         None if !may_be_global(&own) => return passports,
         None => {
-            let Some(called) = way.first() else { return passports };
+            let Some(called) = called_numbers.first() else { return passports };
             let statement =
                 Statement::Caller { attestation, caller: &own, called, origid: &origid };
             passports.extend(signer.sign(customer, unix_s, &statement));
@@ -347,17 +359,17 @@ pub(super) fn passports(
             }
             // The received PASSporTs cover the diversions up to this number; ours continue from
             // there.
-            match way.iter().rposition(|number| *number == traced.called) {
-                Some(at) => way.drain(..at).for_each(drop),
+            match called_numbers.iter().rposition(|number| *number == traced.called) {
+                Some(at) => called_numbers.drain(..at).for_each(drop),
                 // A PBX that forwards a call may show the first number only in the PASSporT. We vouch
                 // for that diversion only if the operator accepts the PBX's Identity by name.
-                None if is_accepted => way.insert(0, traced.called),
+                None if is_accepted => called_numbers.insert(0, traced.called),
                 None => return passports,
             }
             traced.caller
         }
     };
-    for (from, called) in way.iter().zip(way.iter().skip(1)) {
+    for (from, called) in called_numbers.iter().zip(called_numbers.iter().skip(1)) {
         let statement = Statement::Diverted { caller: &caller, from, called };
         passports.extend(signer.sign(customer, unix_s, &statement));
     }
@@ -415,7 +427,7 @@ fn has_escaped_translation(number: &str, from: &str, asserted: Option<&str>) -> 
 
 /// The global numbers that the call was for, from `first` to the current one. The target gets
 /// `numbers`, which were `plain` before its translation.
-pub(super) fn way(
+pub(super) fn called_numbers(
     message: &Message,
     first: &str,
     numbers: &Numbers,
@@ -434,10 +446,11 @@ pub(super) fn way(
         .iter()
         .filter_map(|diverted| canonical(&UriRef::parse(&diverted.uri).ok()?.user_decoded()));
     let earlier = in_full(first).into_iter().chain(diverted);
-    let mut way: SmallVec<[String; 2]> = earlier.filter(|n| n.len() >= GLOBAL_MIN).collect();
-    way.extend(in_full(&numbers.ruri));
-    way.dedup();
-    way
+    let mut called_numbers: SmallVec<[String; 2]> =
+        earlier.filter(|n| n.len() >= GLOBAL_MIN).collect();
+    called_numbers.extend(in_full(&numbers.ruri));
+    called_numbers.dedup();
+    called_numbers
 }
 
 /// The user part of the URI in a header.

@@ -73,7 +73,7 @@ impl Dialer<'_> {
         }
         let hop = search.plan.targets.get(attempt.hop)?;
         let call = SignedCall::new(&self.account, search, self.setup.referred.as_ref(), hop);
-        call.unsigned_claims(cx).filter(|claims| !claims.way.is_empty())
+        call.unsigned_claims(cx).filter(|claims| !claims.called_numbers.is_empty())
     }
 
     /// Asks the next peer of the service. Without one, the attempt goes on unsigned.
@@ -246,8 +246,8 @@ fn numbers_of(claims: &CallerClaims) -> Numbers {
     let global = |number: Option<&String>| number.map(|it| format!("+{it}")).unwrap_or_default();
     let caller = global(Some(&claims.caller));
     Numbers {
-        ruri: global(claims.way.last()),
-        to: global(claims.way.first()),
+        ruri: global(claims.called_numbers.last()),
+        to: global(claims.called_numbers.first()),
         pai: Some(caller.clone()),
         from: caller,
         ..Numbers::default()

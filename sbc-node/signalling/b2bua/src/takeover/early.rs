@@ -203,7 +203,7 @@ pub(crate) struct ParsedRecord {
     pub(crate) invite: Message,
     pub(crate) flow: Flow,
     pub(crate) a: Leg,
-    pub(crate) places: Vec<ParsedTarget>,
+    pub(crate) targets: Vec<ParsedTarget>,
 }
 
 /// One contact or peer being tried.
@@ -234,9 +234,9 @@ impl ParsedRecord {
             remote: early.remote,
             conn: None,
         };
-        let places = early.attempts.iter().map(|attempt| ParsedTarget::read(cx, attempt));
-        let places: Vec<ParsedTarget> = places.collect::<Option<_>>()?;
-        (!places.is_empty()).then_some(ParsedRecord { places, received, invite, flow, a })
+        let targets = early.attempts.iter().map(|attempt| ParsedTarget::read(cx, attempt));
+        let targets: Vec<ParsedTarget> = targets.collect::<Option<_>>()?;
+        (!targets.is_empty()).then_some(ParsedRecord { targets, received, invite, flow, a })
     }
 }
 
@@ -295,10 +295,10 @@ pub(crate) fn restored_setup(
     cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
     let offered = body::sdp(&found.invite).is_some();
     let mut attempts = SmallVec::new();
-    for ((number, record), place) in (1..).zip(&early.attempts).zip(&found.places) {
-        cx.env.dialogs.begun(place.leg.dialog.local_tag.clone(), key, Side::B, 0);
+    for ((number, record), parsed) in (1..).zip(&early.attempts).zip(&found.targets) {
+        cx.env.dialogs.begun(parsed.leg.dialog.local_tag.clone(), key, Side::B, 0);
         let mut forks = SmallVec::new();
-        for (fork, leg) in record.forks.iter().zip(&place.forks) {
+        for (fork, leg) in record.forks.iter().zip(&parsed.forks) {
             let tag: Arc<str> = fork.a_tag.as_str().into();
             cx.env.dialogs.begun(tag.clone(), key, Side::A, fork.number);
             forks.push(Fork {
@@ -320,14 +320,14 @@ pub(crate) fn restored_setup(
         }
         attempts.push(Box::new(Attempt {
             number,
-            leg: Some(Box::new(place.leg.clone())),
+            leg: Some(Box::new(parsed.leg.clone())),
             forks,
             proceeding: record.proceeding,
             retries: Retries::restored(record.challenges),
             ..Attempt::default()
         }));
     }
-    let permit = found.places.first().and_then(|p| cx.env.routing.carry_on(cx.now, &p.leg.trunk));
+    let permit = found.targets.first().and_then(|p| cx.env.routing.carry_on(cx.now, &p.leg.trunk));
     let permits = permit.into_iter().map(|permit| (0, permit)).collect();
     let forks = || early.attempts.iter().flat_map(|a| &a.forks);
     let a_tag_spent = forks().any(|f| f.described && *f.a_tag == *a_tag);

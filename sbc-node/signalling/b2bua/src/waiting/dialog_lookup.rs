@@ -7,7 +7,7 @@
 //!                                             └ not there: the edge looks in the replicated state
 //! ```
 //!
-//! A question without an answer within [`WAIT`] counts as "no such dialog". Later requests of the
+//! A query without an answer within [`WAIT`] counts as "no such dialog". Later requests of the
 //! same dialog wait behind it, so that the order in which they came stays.
 
 use std::time::Duration;
@@ -87,7 +87,7 @@ fn hint_of(hints: &HintKey, name: &DialogName) -> ShardHint {
     of_tags.into_iter().flatten().next().unwrap_or(of_call_id)
 }
 
-/// Answers the question of another shard.
+/// Answers the query of another shard.
 pub fn answer_find_dialog(
     cx: &mut Cx<'_>,
     calls: &impl CallViews,

@@ -19,9 +19,9 @@ use crate::sdp::{AddressClass, address_class};
 const LOWEST_PORT: u16 = 10_000;
 
 /// A session, the index of a stream, and a side.
-pub type Place = (MediaId, usize, Side);
+pub type StreamSide = (MediaId, usize, Side);
 
-/// Gives out ports in turn, and keeps the core's orders for each.
+/// Gives out ports in turn, and keeps the core's settings for each.
 pub struct FakeAnchor {
     /// The ports of each session, by stream and side.
     pub sessions: BTreeMap<MediaId, BTreeMap<(usize, Side), Port>>,
@@ -37,12 +37,12 @@ pub struct FakeAnchor {
     /// A line for each remote endpoint that was set.
     pub log: Vec<String>,
     /// The DTMF digits that were written into the audio.
-    pub digits: Vec<(Place, char)>,
+    pub digits: Vec<(StreamSide, char)>,
     /// See [`FakeAnchor::stateless`].
     pub is_stateless: bool,
 }
 
-/// The orders for one side of a stream.
+/// The settings for one side of a stream.
 #[derive(Clone, Debug, Default)]
 pub struct Port {
     pub kind: Option<StreamKind>,
@@ -124,24 +124,24 @@ impl FakeAnchor {
         }
     }
 
-    pub fn port(&self, (id, index, side): Place) -> Option<&Port> {
+    pub fn port(&self, (id, index, side): StreamSide) -> Option<&Port> {
         self.sessions.get(&id)?.get(&(index, side))
     }
 
-    pub fn port_mut(&mut self, (id, index, side): Place) -> Option<&mut Port> {
+    pub fn port_mut(&mut self, (id, index, side): StreamSide) -> Option<&mut Port> {
         self.sessions.get_mut(&id)?.get_mut(&(index, side))
     }
 
     /// The port that has this RTP address.
-    pub fn find(&self, address: SocketAddr) -> Option<(Place, &Port)> {
+    pub fn find(&self, address: SocketAddr) -> Option<(StreamSide, &Port)> {
         self.sessions.iter().find_map(|(id, ports)| {
             let ((index, side), port) = ports.iter().find(|(_, port)| port.has(address))?;
             Some(((*id, *index, *side), port))
         })
     }
 
-    /// The orders for a side, which need not be bound yet.
-    fn entry(&mut self, (id, index, side): Place) -> Result<&mut Port, MediaError> {
+    /// The settings for a side, which need not be bound yet.
+    fn entry(&mut self, (id, index, side): StreamSide) -> Result<&mut Port, MediaError> {
         let ports = self.sessions.get_mut(&id).ok_or(MediaError::Unknown)?;
         Ok(ports.entry((index, side)).or_default())
     }
@@ -234,7 +234,7 @@ impl Anchor for FakeAnchor {
             return Ok(());
         }
         let local = self.local(taken.spec, side, taken.local.rtp.port());
-        if self.find(local.rtp).is_some_and(|(place, _)| place != (id, index, side)) {
+        if self.find(local.rtp).is_some_and(|(stream_side, _)| stream_side != (id, index, side)) {
             return Err(MediaError::NoPorts);
         }
         let port = self.entry((id, index, side))?;

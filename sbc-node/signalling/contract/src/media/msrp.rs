@@ -1,4 +1,4 @@
-//! The orders for the relay of MSRP.
+//! The settings for the relay of MSRP.
 
 use std::net::SocketAddr;
 

@@ -22,9 +22,9 @@ pub struct Holdings {
     pub others: Vec<(u64, u32)>,
 }
 
-/// This node's place in the cluster.
+/// This node's membership in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct ShareMembership {
     /// Whether a majority has confirmed this node lately.
     pub has_lease: bool,
     /// Whether the node is about to stop.

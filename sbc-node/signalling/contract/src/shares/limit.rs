@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::MS;
-use super::contract::{Log, Message, Output, Requester, Standing, WriteId, Writer};
+use super::contract::{Log, Message, Output, Requester, ShareMembership, WriteId, Writer};
 use super::row::{self, Row};
 use crate::routing::{CallLimits, Capacity, Demand, Gate, LimitKey, RejectCause, Table};
 
@@ -27,7 +27,7 @@ pub(super) struct Scope<'a> {
     pub(super) now_ns: u64,
     pub(super) table: &'a Table,
     pub(super) log: &'a dyn Log,
-    pub(super) standing: Standing,
+    pub(super) membership: ShareMembership,
     /// The lease has been missing for longer than an election takes.
     pub(super) is_cut_off: bool,
     /// The longest wait of a claim.
@@ -204,7 +204,7 @@ impl Limit {
         let mut look = Look { scope, limits, rows, window_ns };
         self.gate.deny_overdue(look.scope.wait_ns, &limits, look.scope.now_ns);
         let mut next = Next::Tick;
-        if look.scope.standing.has_lease {
+        if look.scope.membership.has_lease {
             next = self.adjust(&mut look, is_tick);
         } else if look.scope.is_cut_off {
             self.take_even_part(&look);
@@ -251,7 +251,7 @@ impl Limit {
 
     /// Decides all claims without the other nodes.
     fn take_even_part(&mut self, look: &Look<'_, '_>) {
-        let nodes = look.scope.standing.nodes;
+        let nodes = look.scope.membership.nodes;
         self.stay_within(&look.rows);
         self.share = capacity([0, 1].map(|at| {
             let row = &look.rows[at];
@@ -267,7 +267,7 @@ impl Limit {
     }
 
     fn adjust(&mut self, look: &mut Look<'_, '_>, is_tick: bool) -> Next {
-        let is_confirmed = self.write == Write::Committed { epoch: look.scope.standing.epoch };
+        let is_confirmed = self.write == Write::Committed { epoch: look.scope.membership.epoch };
         if is_confirmed {
             self.share = capacity(look.rows.each_ref().map(Row::held));
         } else {
@@ -390,7 +390,7 @@ impl Limit {
         is_confirmed: bool,
         may_shrink: bool,
     ) -> bool {
-        let Standing { epoch, nodes, is_draining, .. } = look.scope.standing;
+        let ShareMembership { epoch, nodes, is_draining, .. } = look.scope.membership;
         let admitted = room(&look.rows, demand).into_iter().fold(demand.waiting, u32::min);
         let keeps_spare = !is_draining && self.keeps_spare(demand, look.scope.now_ns);
         let has_failed = matches!(self.write, Write::Failed { .. });

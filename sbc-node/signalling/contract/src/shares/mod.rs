@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use bandwidth::BandwidthRows;
 use contract::Writer;
 pub use contract::{
-    Holdings, Input, Log, Message, Output, Requester, Reservation, Standing, WriteId,
+    Holdings, Input, Log, Message, Output, Requester, Reservation, ShareMembership, WriteId,
 };
 use limit::{Limit, Next, Scope};
 
@@ -77,7 +77,7 @@ pub struct Shares {
     has_limits: bool,
     /// The tick at which the table is searched for calls once more.
     next_search: Option<u64>,
-    standing: Standing,
+    membership: ShareMembership,
     lease_lost_ns: Option<u64>,
     is_cut_off: bool,
     announcement: Announcement,
@@ -102,7 +102,7 @@ impl Shares {
             table: Weak::new(),
             has_limits: false,
             next_search: None,
-            standing: Standing::default(),
+            membership: ShareMembership::default(),
             lease_lost_ns: None,
             is_cut_off: false,
             announcement: Announcement::Due,
@@ -154,9 +154,15 @@ impl Shares {
     }
 
     /// Takes the steps that the inputs and the time demand.
-    pub fn work(&mut self, now: Instant, standing: Standing, table: &Table, log: &dyn Log) {
+    pub fn work(
+        &mut self,
+        now: Instant,
+        membership: ShareMembership,
+        table: &Table,
+        log: &dyn Log,
+    ) {
         let now_ns = table.ns(now);
-        self.note_standing(standing, now_ns);
+        self.note_membership(membership, now_ns);
         self.announce(log);
         while let Some((_, key)) = self.wakes.first().copied().filter(|(at, _)| *at <= now_ns) {
             self.wakes.pop_first();
@@ -171,7 +177,7 @@ impl Shares {
             now_ns,
             table,
             log,
-            standing,
+            membership,
             is_cut_off: self.is_cut_off,
             wait_ns: self.wait_ns,
             recallable: &recallable,
@@ -197,12 +203,12 @@ impl Shares {
         Some(now + Duration::from_nanos(at_ns.saturating_sub(table.ns(now))))
     }
 
-    /// Whether ticks have nothing to do, until the table or the standing changes.
+    /// Whether ticks have nothing to do, until the table or the membership changes.
     pub fn is_idle(&self, table: &Arc<Table>) -> bool {
         let is_unlimited = !self.has_limits && self.limits.is_empty() && self.bandwidth.is_empty();
         is_unlimited
             && std::ptr::eq(self.table.as_ptr(), Arc::as_ptr(table))
-            && self.standing.has_lease
+            && self.membership.has_lease
             && matches!(self.announcement, Announcement::Made { .. })
     }
 
@@ -267,20 +273,20 @@ impl Shares {
         }
     }
 
-    fn note_standing(&mut self, standing: Standing, now_ns: u64) {
+    fn note_membership(&mut self, membership: ShareMembership, now_ns: u64) {
         self.lease_lost_ns =
-            if standing.has_lease { None } else { self.lease_lost_ns.or(Some(now_ns)) };
+            if membership.has_lease { None } else { self.lease_lost_ns.or(Some(now_ns)) };
         let is_cut_off = self.lease_lost_ns.is_some_and(|at| now_ns >= at + self.cut_off_after_ns);
-        if standing != self.standing || is_cut_off != self.is_cut_off {
+        if membership != self.membership || is_cut_off != self.is_cut_off {
             self.due.extend(self.limits.keys().map(|key| (*key, true)));
         }
-        self.standing = standing;
+        self.membership = membership;
         self.is_cut_off = is_cut_off;
     }
 
     /// The announcement expires like a share when the node is declared down, so each epoch makes it.
     fn announce(&mut self, log: &dyn Log) {
-        let Standing { has_lease, epoch, .. } = self.standing;
+        let ShareMembership { has_lease, epoch, .. } = self.membership;
         let is_due = match self.announcement {
             Announcement::Due => true,
             Announcement::Made { epoch: made } => made != epoch,

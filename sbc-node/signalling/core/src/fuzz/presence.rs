@@ -20,7 +20,7 @@ pub fn fuzz_presence(data: &[u8]) {
     }
     if let Some(press) = KeyChange::read(data) {
         let before = UserSettings::default();
-        let after = before.after(&press.wish(&before), &before);
+        let after = before.after(&press.settings_change(&before), &before);
         let target = [&after.always, &after.busy, &after.no_answer].into_iter().flatten().next();
         assert!(target.is_none_or(|target| UserSettings::is_target(target)));
         let written = press.confirmation(&after);

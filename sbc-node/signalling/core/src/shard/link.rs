@@ -145,18 +145,18 @@ fn seal(
         return Some(sent);
     }
     let message = sip::parse(sent.data.clone(), &Limits::NONE).ok()?;
-    let way = flow_to(interface, &target);
+    let target_flow = flow_to(interface, &target);
     let (peer, other_address) = if target.transport.is_fronted() {
         let peer = Target { transport: target.transport.plain(), ..target };
         (
             message.is_request().then_some((interface, peer)),
-            Some(front_for(env, now, &way, &message)?),
+            Some(front_for(env, now, &target_flow, &message)?),
         )
     } else if fleet.role == Role::Front {
         let sender = proxy.filter(|_| message.is_request()).and_then(|it| it.sender_of(&message));
         // The proxy itself tries the other addresses for a new request, and a CANCEL goes where that went.
         let is_bound = proxy::is_new(&message) || message.method() == Some(&Method::Cancel);
-        let cell = env.routing.identify(&way).filter(|_| !is_bound);
+        let cell = env.routing.identify(&target_flow).filter(|_| !is_bound);
         let key = message.header(HeaderName::CallId).unwrap_or("");
         let alive = cell
             .and_then(|cell| env.routing.table().link_address(now, cell, Some(target.addr), key));

@@ -83,7 +83,7 @@ impl Core {
             waiters: Default::default(),
             transfers: Default::default(),
             script: None,
-            wiretap: Default::default(),
+            tracer: Default::default(),
             watches: Default::default(),
             services: None,
             stats: Stats::default(),
@@ -124,11 +124,11 @@ impl Core {
     /// Traces a share of the calls: emits [`Event::Trace`] for each message of calls whose id
     /// is below this number. 0 traces none, the largest number all.
     pub fn sample(&mut self, below: u64) {
-        self.env.wiretap.sample_below = below;
+        self.env.tracer.sample_below = below;
     }
 
     /// Sets this shard's index and the number of shards. The default is a single shard.
-    pub fn set_place(&mut self, shard: u32, shards: u32) {
+    pub fn set_shard_index(&mut self, shard: u32, shards: u32) {
         self.env.node.placed(shard, shards);
         let Env { config, clock, .. } = &self.env;
         self.users.presence = super::users::build_presence(config, shard, clock, self.now);
@@ -251,7 +251,7 @@ impl Core {
                     crate::b2bua::dialog_lookup::found(&mut cx, id, found.map(|found| *found));
                 resume(&mut cx, &mut self.calls, waited);
             }
-            Input::Order(order) => self.calls.component_order(&mut cx, *order),
+            Input::Component(command) => self.calls.component_command(&mut cx, *command),
             Input::Pickup(message) => self.calls.pickup_message(&mut cx, *message),
             Input::Join(message) => self.calls.join_message(&mut cx, message),
             Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
@@ -329,7 +329,7 @@ impl Core {
         }
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
         for (flow, message) in received.drain(..) {
-            if cx.env.wiretap.is_on()
+            if cx.env.tracer.is_on()
                 && let Received::Valid(message) | Received::Invalid(message, _) = &message
             {
                 tap(cx.env, now, Direction::Received, Destination::Flow(flow), message);
@@ -357,7 +357,7 @@ impl Core {
         // times.
         while self.env.txn.has_output() {
             let sent = self.env.txn.poll_output()?;
-            if self.env.wiretap.is_on()
+            if self.env.tracer.is_on()
                 && let Ok(message) = sip::parse(sent.data.clone(), &Limits::NONE)
             {
                 tap(&mut self.env, self.now, Direction::Sent, sent.dest, &message);
@@ -371,8 +371,8 @@ impl Core {
             }
         }
         // The history expects the messages of a call before its CDR.
-        if self.env.wiretap.is_on()
-            && let Some(trace) = self.env.poll_wiretap(self.now)
+        if self.env.tracer.is_on()
+            && let Some(trace) = self.env.poll_tracer(self.now)
         {
             return Some(trace);
         }
@@ -494,10 +494,16 @@ impl Core {
 }
 
 /// Reports a message that enters or leaves the shard, in the ladder of its call or in one of its own.
-fn tap(env: &mut Env, now: Instant, direction: Direction, way: Destination, message: &Message) {
-    env.tap(now, direction, way, message);
-    if env.wiretap.watches_all {
-        outside_ladder::report(env, now, direction, way, message);
+fn tap(
+    env: &mut Env,
+    now: Instant,
+    direction: Direction,
+    destination: Destination,
+    message: &Message,
+) {
+    env.tap(now, direction, destination, message);
+    if env.tracer.watches_all {
+        outside_ladder::report(env, now, direction, destination, message);
     }
 }
 

@@ -15,20 +15,20 @@ pub(super) fn report(
     env: &mut Env,
     now: Instant,
     direction: Direction,
-    way: Destination,
+    destination: Destination,
     message: &Message,
 ) {
-    if !is_shown(env, &way, message) {
+    if !is_shown(env, &destination, message) {
         return;
     }
     // All messages with one Call-ID form one ladder.
     let mut hasher = DefaultHasher::new();
     message.call_id().unwrap_or("").hash(&mut hasher);
-    let sighting = Sighting::new(now, direction, way, message.as_written().clone());
+    let sighting = Sighting::new(now, direction, destination, message.as_written().clone());
     env.trace_outside(CallId(hasher.finish()), sighting);
 }
 
-fn is_shown(env: &Env, way: &Destination, message: &Message) -> bool {
+fn is_shown(env: &Env, destination: &Destination, message: &Message) -> bool {
     match env.txn.purpose(message) {
         Some(Purpose::Probe(_) | Purpose::Registration(_)) => return true,
         Some(_) => return false,
@@ -38,6 +38,6 @@ fn is_shown(env: &Env, way: &Destination, message: &Message) -> bool {
     // A request inside a dialog appears in the ladder of its call instead.
     let tags = [Some(message.from_tag()), message.to_tag()];
     let in_call = tags.into_iter().flatten().any(|tag| env.dialogs.knows(tag));
-    let Destination::Flow(flow) = way else { return false };
+    let Destination::Flow(flow) = destination else { return false };
     is_options && !in_call && env.routing.identify(flow).is_some_and(|trunk| !trunk.config.users)
 }

@@ -20,7 +20,7 @@ use crate::sip::{self, Limits, Message, Method};
 impl Core {
     /// Like [`Core::sample`], for the messages of the proxy and the ids of their ladders.
     pub fn sample_proxied(&mut self, below: u64) {
-        self.env.wiretap.proxied_below = below;
+        self.env.tracer.proxied_below = below;
     }
 
     /// Handles the messages of the proxy, and reads the others into `others`.
@@ -173,19 +173,19 @@ fn collect(proxy: &mut Proxy, cx: &mut Cx<'_>) {
 }
 
 fn is_tracing(env: &Env) -> bool {
-    env.wiretap.proxied_below > 0 || env.wiretap.has_watchers()
+    env.tracer.proxied_below > 0 || env.tracer.has_watchers()
 }
 
 fn trace(
     proxy: &Proxy,
     cx: &mut Cx<'_>,
     direction: Direction,
-    way: Destination,
+    destination: Destination,
     message: &Message,
 ) {
     let ladder = proxy.ladder(message);
-    if cx.env.wiretap.traces_proxied(ladder) {
-        let sighting = Sighting::new(cx.now, direction, way, message.as_written().clone());
+    if cx.env.tracer.traces_proxied(ladder) {
+        let sighting = Sighting::new(cx.now, direction, destination, message.as_written().clone());
         cx.env.trace_proxied(ladder, message.is_request(), sighting);
     }
 }

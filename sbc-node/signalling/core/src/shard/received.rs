@@ -103,7 +103,7 @@ impl Received {
 
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
     if let Some(shard) = shard_of_moved_dialog(cx, &message) {
-        cx.env.wiretap.take_back(&message);
+        cx.env.tracer.take_back(&message);
         let data = message.as_written().clone();
         let input = match cx.env.node.is_sent_here {
             true => Input::Here { flow, data },
@@ -112,7 +112,7 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
         return cx.send_to_shard(shard, input);
     }
     if holds_back(cx, &flow, &message) {
-        return cx.env.wiretap.take_back(&message);
+        return cx.env.tracer.take_back(&message);
     }
     if let Some(node) = node_of_branch(cx, &message) {
         return cx.find_node(MessageOwner::Node(node), flow, &message);

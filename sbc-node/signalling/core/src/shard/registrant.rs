@@ -85,7 +85,7 @@ enum Phase {
     },
 }
 
-/// The fate of an entry after its contact has been removed.
+/// The handling of an entry after its contact has been removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     No,

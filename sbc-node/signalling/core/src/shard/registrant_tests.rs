@@ -517,15 +517,15 @@ fn one_node_registers_and_another_carries_on_where_it_stopped() {
     assert!(first.cseq().unwrap().number > held.cseq);
 
     // With the same address there is nothing to remove.
-    let mut heir = Bench::new(config(), false, ok(3600));
-    heir.act(|registrant, cx| registrant.take_duties(cx, duty(Some(held))));
-    heir.run_for(MINUTE);
-    assert_eq!(heir.asked.len(), 1);
+    let mut successor = Bench::new(config(), false, ok(3600));
+    successor.act(|registrant, cx| registrant.take_duties(cx, duty(Some(held))));
+    successor.run_for(MINUTE);
+    assert_eq!(successor.asked.len(), 1);
     // No node is left to carry on.
     let nobody = Duties { all: Vec::new(), withdraw: true };
-    heir.act(|registrant, cx| registrant.take_duties(cx, nobody));
-    assert_eq!(heir.contact(1), "<sip:4930123@198.51.100.9:5080>;expires=0");
-    assert_eq!(heir.written.last(), Some(&None));
+    successor.act(|registrant, cx| registrant.take_duties(cx, nobody));
+    assert_eq!(successor.contact(1), "<sip:4930123@198.51.100.9:5080>;expires=0");
+    assert_eq!(successor.written.last(), Some(&None));
 }
 
 #[test]
@@ -639,9 +639,9 @@ fn rfc3608_calls_learn_the_service_route_and_so_does_the_next_node() {
     assert_eq!(b.account(), None);
 
     // The next node's first REGISTER is not answered yet.
-    let mut heir = Bench::new(config(), false, Box::new(|_, _| None));
-    heir.act(|registrant, cx| registrant.take_duties(cx, duty(Some(held))));
-    assert_eq!(heir.account(), Some(account));
+    let mut successor = Bench::new(config(), false, Box::new(|_, _| None));
+    successor.act(|registrant, cx| registrant.take_duties(cx, duty(Some(held))));
+    assert_eq!(successor.account(), Some(account));
 }
 
 #[test]

@@ -23,7 +23,7 @@ const RTO: Duration = Duration::from_millis(500);
 
 /// A binding request that waits for its answer.
 #[derive(Debug)]
-struct UnderWay {
+struct PendingPing {
     /// Identifies the binding.
     ping: u64,
     interface: InterfaceId,
@@ -39,7 +39,7 @@ struct UnderWay {
 /// still sent, but their answers count as stray.
 #[derive(Debug)]
 pub(super) struct StunPings {
-    under_way: HashMap<TransactionId, UnderWay>,
+    under_way: HashMap<TransactionId, PendingPing>,
     wheel: TimerWheel<TransactionId>,
 }
 
@@ -69,7 +69,7 @@ impl StunPings {
         let timer = self.wheel.insert(cx.now + RTO, id);
         let wait = RTO;
         let give_up = cx.now + PING_TIMEOUT;
-        let under_way = UnderWay { ping: ping.id, interface, to, dest, wait, give_up, timer };
+        let under_way = PendingPing { ping: ping.id, interface, to, dest, wait, give_up, timer };
         self.under_way.insert(id, under_way);
     }
 

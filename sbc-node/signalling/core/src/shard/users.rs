@@ -1,4 +1,4 @@
-//! The registrar within a shard: REGISTERs, keepalives, replication and questions from other
+//! The registrar within a shard: REGISTERs, keepalives, replication and queries from other
 //! shards. The rules for bindings are in `registrar/`.
 
 use std::sync::Arc;
@@ -275,7 +275,7 @@ pub(super) fn unstored(cx: &mut Cx<'_>, aor: &str) {
     }
 }
 
-/// Answers the question of another shard.
+/// Answers the query of another shard.
 pub(super) fn answer_locate(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate) {
     if let Device::Sleeping(device) | Device::Silent(device) = &ask.device {
         return served::wake(cx, from, id, ask, device);

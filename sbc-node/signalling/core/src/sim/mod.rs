@@ -15,5 +15,5 @@ mod tests;
 mod wire;
 mod world;
 
-pub use wire::{Fate, Faults, LogEntry};
+pub use wire::{Faults, LogEntry, MessageOutcome};
 pub use world::{Host, HostId, World};

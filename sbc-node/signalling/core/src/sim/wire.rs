@@ -34,9 +34,9 @@ impl Faults {
     };
 }
 
-/// The fate of a message.
+/// The outcome of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum MessageOutcome {
     Delivered,
     Duplicated,
     Lost,
@@ -52,7 +52,7 @@ pub struct LogEntry {
     pub from: SocketAddr,
     pub to: SocketAddr,
     pub transport: Transport,
-    pub fate: Fate,
+    pub outcome: MessageOutcome,
     pub data: Bytes,
 }
 
@@ -90,17 +90,17 @@ impl Wire {
         }
     }
 
-    pub(super) fn send(&mut self, now: Instant, parcel: Parcel) -> Fate {
+    pub(super) fn send(&mut self, now: Instant, parcel: Parcel) -> MessageOutcome {
         let mut at = now + self.delay();
         if let Some(conn) = parcel.conn {
             let last = self.arrivals.entry((conn, parcel.to)).or_insert(at);
             at = at.max(*last);
             *last = at;
             self.post(at, parcel);
-            return Fate::Delivered;
+            return MessageOutcome::Delivered;
         }
         if self.happens(self.faults.loss) {
-            return Fate::Lost;
+            return MessageOutcome::Lost;
         }
         if self.happens(self.faults.reorder) {
             at += self.up_to(self.faults.late);
@@ -111,7 +111,7 @@ impl Wire {
             self.post(again, parcel.clone());
         }
         self.post(at, parcel);
-        if twice { Fate::Duplicated } else { Fate::Delivered }
+        if twice { MessageOutcome::Duplicated } else { MessageOutcome::Delivered }
     }
 
     pub(super) fn next_arrival(&self) -> Option<Instant> {

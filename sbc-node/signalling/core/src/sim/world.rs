@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::wire::{Fate, Faults, LogEntry, Parcel, Wire};
+use super::wire::{Faults, LogEntry, MessageOutcome, Parcel, Wire};
 use crate::contract::{Destination, Input, SendError};
 use crate::net::{ConnId, Flow, InterfaceId, Transmit, Transport};
 
@@ -158,7 +158,7 @@ impl<H: Host> World<H> {
     }
 
     /// The log as text, one message per line: milliseconds, sender and receiver, method or status,
-    /// fate.
+    /// outcome.
     pub fn ladder(&self) -> String {
         let mut text = String::new();
         for entry in &self.log {
@@ -169,15 +169,15 @@ impl<H: Host> World<H> {
                 Some(method) => method,
                 None => "-",
             };
-            let fate = match entry.fate {
-                Fate::Delivered => "",
-                Fate::Duplicated => " (twice)",
-                Fate::Lost => " (lost)",
-                Fate::Unreachable => " (unreachable)",
+            let outcome = match entry.outcome {
+                MessageOutcome::Delivered => "",
+                MessageOutcome::Duplicated => " (twice)",
+                MessageOutcome::Lost => " (lost)",
+                MessageOutcome::Unreachable => " (unreachable)",
             };
             let at = entry.at.as_millis();
             // Writing to a String cannot fail.
-            let _ = writeln!(text, "{at:>7} {} -> {} {what}{fate}", entry.from, entry.to);
+            let _ = writeln!(text, "{at:>7} {} -> {} {what}{outcome}", entry.from, entry.to);
         }
         text
     }
@@ -231,8 +231,9 @@ impl<H: Host> World<H> {
         if !transport.is_reliable() {
             let parcel = Parcel { transport, from: local, to, conn: None, data };
             let cut = self.unplugged.contains(&local) || self.unplugged.contains(&to);
-            let fate = if cut { Fate::Lost } else { self.wire.send(self.now, parcel.clone()) };
-            self.note(&parcel, fate);
+            let outcome =
+                if cut { MessageOutcome::Lost } else { self.wire.send(self.now, parcel.clone()) };
+            self.note(&parcel, outcome);
             return Ok(());
         }
         let conn_id = match conn {
@@ -246,8 +247,8 @@ impl<H: Host> World<H> {
             (conn.taker.2, conn.opener_seen)
         };
         let parcel = Parcel { transport, from, to, conn: Some(conn_id), data };
-        let fate = self.wire.send(self.now, parcel.clone());
-        self.note(&parcel, fate);
+        let outcome = self.wire.send(self.now, parcel.clone());
+        self.note(&parcel, outcome);
         Ok(())
     }
 
@@ -267,7 +268,7 @@ impl<H: Host> World<H> {
         let cut = self.unplugged.contains(&local) || self.unplugged.contains(&to);
         let Some(&(taker, taker_interface)) = self.addresses.get(&to).filter(|_| !cut) else {
             let parcel = Parcel { transport, from: local, to, conn: None, data: data.clone() };
-            self.note(&parcel, Fate::Unreachable);
+            self.note(&parcel, MessageOutcome::Unreachable);
             return Err(SendError::Unreachable);
         };
         let conn = ConnId(self.next_conn);
@@ -324,13 +325,13 @@ impl<H: Host> World<H> {
         own.first().copied()
     }
 
-    fn note(&mut self, parcel: &Parcel, fate: Fate) {
+    fn note(&mut self, parcel: &Parcel, outcome: MessageOutcome) {
         self.log.push(LogEntry {
             at: self.now - self.start,
             from: parcel.from,
             to: parcel.to,
             transport: parcel.transport,
-            fate,
+            outcome,
             data: parcel.data.clone(),
         });
     }

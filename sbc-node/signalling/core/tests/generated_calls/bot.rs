@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use sbc_bot_types::{BotProtocol, BotSettings, OutgoingCall};
-use sbc_bots::session::{Input, LinkEvent, LinkOrder, Output, Session, Setup};
+use sbc_bots::session::{Input, LinkCommand, LinkEvent, Output, Session, Setup};
 use sbc_bots::{ConnectError, Data, NewCall, Path};
-use sbc_core::contract::{ComponentOrder, InternalCall, ShardCore};
+use sbc_core::contract::{ComponentCommand, InternalCall, ShardCore};
 use sbc_core::net::INTERNAL;
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, Limits};
@@ -35,7 +35,7 @@ pub(crate) struct Gateway {
     calls: Vec<Call>,
     sessions: u16,
     pub(crate) outbox: Vec<Message>,
-    pub(crate) orders: Vec<ComponentOrder>,
+    pub(crate) orders: Vec<ComponentCommand>,
     /// The bot refuses connections.
     pub(crate) is_down: bool,
     /// The messages to the bot, without its audio.
@@ -103,7 +103,7 @@ impl Gateway {
         } else if message.method() != "INVITE" {
             self.outbox.push(message.response(200, "bot"));
         } else {
-            self.orders.push(ComponentOrder::WatchDialog(parsed.from_tag().into()));
+            self.orders.push(ComponentCommand::WatchDialog(parsed.from_tag().into()));
             match Session::invited(now, self.setup(call_id.to_owned()), &parsed) {
                 Ok(session) => self.add(call_id, session),
                 Err((status, _)) => self.outbox.push(message.response(status, "bot")),
@@ -154,15 +154,15 @@ impl Gateway {
                     Output::Relay(..) => {
                         call.sbc = received.and_then(Message::sdp).map(Sdp::read).transpose()?;
                     }
-                    Output::Link(LinkOrder::Connect(_)) => {
+                    Output::Link(LinkCommand::Connect(_)) => {
                         call.is_open = !self.is_down;
                         let refused = LinkEvent::Failed(ConnectError::Unreachable);
                         event = Some(if self.is_down { refused } else { LinkEvent::Opened });
                     }
-                    Output::Link(LinkOrder::Probe(_)) => event = Some(LinkEvent::Reached),
-                    Output::Link(LinkOrder::Ping) => event = Some(LinkEvent::Pong),
-                    Output::Link(LinkOrder::Close(_)) => call.is_open = false,
-                    Output::Link(LinkOrder::Text(text)) => {
+                    Output::Link(LinkCommand::Probe(_)) => event = Some(LinkEvent::Reached),
+                    Output::Link(LinkCommand::Ping) => event = Some(LinkEvent::Pong),
+                    Output::Link(LinkCommand::Close(_)) => call.is_open = false,
+                    Output::Link(LinkCommand::Text(text)) => {
                         // The bot's first order takes the call.
                         if text.contains("from_number") {
                             let clear = r#"{"event":"clear","action":"clear"}"#;
@@ -171,13 +171,15 @@ impl Gateway {
                         self.told.push(text);
                     }
                     Output::Report(tag, report) => {
-                        self.orders.push(ComponentOrder::Bot(tag.into(), report))
+                        self.orders.push(ComponentCommand::Bot(tag.into(), report))
                     }
-                    Output::Link(LinkOrder::Audio(_))
+                    Output::Link(LinkCommand::Audio(_))
                     | Output::Script(_)
                     | Output::Rtp(_)
                     | Output::Begun(_) => {}
-                    Output::Brief(_) | Output::Note(_) => unreachable!("no step transfers warmly"),
+                    Output::Consultation(_) | Output::Note(_) => {
+                        unreachable!("no step transfers warmly")
+                    }
                 }
                 event.into_iter().for_each(|event| call.session.handle(now, Input::Link(event)));
             }

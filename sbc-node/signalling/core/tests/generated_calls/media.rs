@@ -1,4 +1,4 @@
-//! Follows each packet that a peer may send through the relay's orders, and checks that its
+//! Follows each packet that a peer may send through the relay's settings, and checks that its
 //! receiver can decrypt and decode it.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use media_crypto::{MasterKey, Role};
 use sbc_core::contract::Input;
-use sbc_core::media::fake::Place;
+use sbc_core::media::fake::StreamSide;
 use sbc_core::media::{Fingerprint, Keys, Side, SrtpKeys, StreamKind, Suite};
 
 use crate::dialog::{Dialog, State};
@@ -41,7 +41,7 @@ impl World {
     }
 
     /// The relay's port for a stream. With direct media, that is the one between the same two peers.
-    fn relay_port(&self, stream: Agreed<'_>) -> Option<(Place, &sbc_core::media::fake::Port)> {
+    fn relay_port(&self, stream: Agreed<'_>) -> Option<(StreamSide, &sbc_core::media::fake::Port)> {
         if let Some(address) = stream.transport {
             let ((id, transport, side), _) = self.relay.find(address)?;
             return self.relay.sessions.get(&id)?.iter().find_map(|((index, of), port)| {
@@ -102,7 +102,7 @@ pub(crate) struct End<'a> {
     leg: Leg,
     pub(crate) party: &'a Party,
     pub(crate) stream: Agreed<'a>,
-    pub(crate) place: Place,
+    pub(crate) place: StreamSide,
     pub(crate) port: Port<'a>,
     /// The keys with which the peer sends and receives.
     keys: Option<(Key, Key)>,

@@ -3,9 +3,9 @@
 use std::mem::take;
 use std::time::Instant;
 
-use sbc_core::consult::{Question, Reply};
+use sbc_core::consult::{Reply, ServiceQuery};
 use sbc_core::contract::{
-    CallState, ComponentOrder, Event, Input, Output, ReplicatedCall, ResolveId, ShardCore,
+    CallState, ComponentCommand, Event, Input, Output, ReplicatedCall, ResolveId, ShardCore,
     WatchReport,
 };
 use sbc_core::registrar::{User, Users};
@@ -98,10 +98,10 @@ impl Lines {
             && let WatchReport::Line(report) = &**report
         {
             self.inputs.push(LineInput::Report(report.clone()));
-        } else if let Output::Ask { id, question } = output
-            && let Question::Line(question) = &**question
+        } else if let Output::Ask { id, query } = output
+            && let ServiceQuery::Line(query) = &**query
         {
-            self.inputs.push(LineInput::Question(Ticket { shard: 0, id: id.0 }, question.clone()));
+            self.inputs.push(LineInput::Query(Ticket { shard: 0, id: id.0 }, query.clone()));
         } else {
             return false;
         }
@@ -116,20 +116,21 @@ impl Lines {
         commits: bool,
     ) -> Vec<Input> {
         let mut for_core = Vec::new();
-        let mut has_news = true;
-        while take(&mut has_news) {
+        let mut has_updates = true;
+        while take(&mut has_updates) {
             let inputs =
-                [LineInput::Rows(self.rows.news(0))].into_iter().chain(take(&mut self.inputs));
+                [LineInput::Rows(self.rows.updates(0))].into_iter().chain(take(&mut self.inputs));
             self.board.handle(now, &OneNode(calls), inputs);
             while let Some(output) = self.board.poll() {
                 match output {
                     LineOutput::Write(_) if !commits => {}
                     LineOutput::Write(write) => {
                         self.rows.write(0, write);
-                        has_news = true;
+                        has_updates = true;
                     }
                     LineOutput::Show(line, row) => {
-                        for_core.push(Input::Order(Box::new(ComponentOrder::Line(line, row))));
+                        for_core
+                            .push(Input::Component(Box::new(ComponentCommand::Line(line, row))));
                     }
                     LineOutput::Reply(Ticket { id, .. }, reply) => {
                         for_core

@@ -208,7 +208,7 @@ impl World {
         let now = self.start + Duration::from_millis(self.now);
         act(gateway, now, &mut self.core)?;
         for order in gateway.orders.drain(..) {
-            self.core.handle(now, Input::Order(Box::new(order)), &mut self.relay);
+            self.core.handle(now, Input::Component(Box::new(order)), &mut self.relay);
         }
         self.peers[BOT].txn.outbox.append(&mut gateway.outbox);
         Ok(())
@@ -236,7 +236,7 @@ impl World {
             Output::Store { id, wait, record } => {
                 if let Record::Call(call) = record {
                     if call.streams.iter().any(|stream| stream.is_plain) {
-                        let orders = sbc_b2bua::standby_orders(&call);
+                        let orders = sbc_b2bua::standby_settings(&call);
                         let is_default = orders.iter().all(|orders| *orders == Default::default());
                         assert!(is_default, "a record of plain streams demands {orders:?}");
                     }
@@ -395,14 +395,14 @@ impl World {
             self.run_for(SILENCE_MS.saturating_sub(self.now - self.last_sent_at).max(500))?;
             let is_silent = self.now - self.last_sent_at >= SILENCE_MS;
             if is_silent && self.peers.iter().all(Peer::is_idle) {
-                self.check_lights()?;
+                self.check_appearances()?;
                 return self.ladders.check(true);
             }
             ensure!(self.now < limit, "a step does not come to rest");
         }
     }
 
-    fn check_lights(&mut self) -> Checked {
+    fn check_appearances(&mut self) -> Checked {
         let Some(lines) = self.lines.as_ref().filter(|_| self.deaths.is_empty()) else {
             return Ok(());
         };

@@ -245,7 +245,7 @@ pub(crate) struct World {
     pub(crate) core: Core,
     pub(crate) config: Config,
     pub(crate) now: Instant,
-    /// The DNS. Questions for other names are kept in `outputs`.
+    /// The DNS. Queries for other names are kept in `outputs`.
     pub(crate) names: HashMap<&'static str, Result<Vec<Target>, ResolveError>>,
     pub(crate) events: Vec<Event>,
     pub(crate) outputs: Vec<Output>,

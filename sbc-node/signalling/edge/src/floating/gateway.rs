@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use nix::ifaddrs::InterfaceAddress;
 
 use super::announce::hardware_address;
-use super::probe::Question;
+use super::probe::ProbeRequest;
 use super::{device_index, frames};
 
 /// A neighbour that must answer on a device of floating addresses.
@@ -19,7 +19,7 @@ pub struct Gateway {
 
 /// The requests to one gateway. Dropping it blocks for tens of milliseconds.
 #[derive(Debug)]
-pub struct GatewayProbe(Question);
+pub struct GatewayProbe(ProbeRequest);
 
 impl GatewayProbe {
     /// Sends the first request. No request comes from one of the `floating` addresses, because the
@@ -46,9 +46,9 @@ impl GatewayProbe {
                 frames::solicitation_from(mac, source.unwrap_or_else(|| link_local_of(mac)), ip)
             }
         };
-        let question = Question::with_frame(index, gateway.address, frame)?;
-        question.send();
-        Ok(GatewayProbe(question))
+        let probe_request = ProbeRequest::with_frame(index, gateway.address, frame)?;
+        probe_request.send();
+        Ok(GatewayProbe(probe_request))
     }
 
     /// Returns whether the gateway has answered since the last request, and sends the next one. It

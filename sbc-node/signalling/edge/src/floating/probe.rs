@@ -36,8 +36,8 @@ impl fmt::Display for Mac {
 /// Asks for one address on one device. Dropping it blocks for tens of milliseconds.
 #[derive(Debug)]
 pub struct Probe {
-    address: Question,
-    decoy: Question,
+    address: ProbeRequest,
+    decoy: ProbeRequest,
     proxies: Vec<Mac>,
     /// A former process may have left the address here, and Linux answers for it on every device.
     own: Vec<Mac>,
@@ -51,8 +51,8 @@ impl Probe {
     pub fn open(placed: &Placed) -> io::Result<Option<Probe>> {
         let index = device_index(&placed.device).map_err(io::Error::other)?;
         let Some(mac) = hardware_address(&placed.device)? else { return Ok(None) };
-        let address = Question::open(index, mac, placed.address)?;
-        let decoy = Question::open(index, mac, decoy_for(placed.address))?;
+        let address = ProbeRequest::open(index, mac, placed.address)?;
+        let decoy = ProbeRequest::open(index, mac, decoy_for(placed.address))?;
         Ok(Some(Probe { address, decoy, proxies: Vec::new(), own: own_macs()? }))
     }
 
@@ -75,7 +75,7 @@ impl Probe {
 /// Receives the ARP packets and neighbour advertisements in which a machine claims an address
 /// (RFC 5227 §2.4). Dropping it blocks for tens of milliseconds.
 #[derive(Debug)]
-pub struct Claims(Question);
+pub struct Claims(ProbeRequest);
 
 impl Claims {
     /// Returns `None` for a device without an Ethernet address.
@@ -85,7 +85,7 @@ impl Claims {
     pub fn open(placed: &Placed) -> io::Result<Option<Claims>> {
         let index = device_index(&placed.device).map_err(io::Error::other)?;
         let Some(mac) = hardware_address(&placed.device)? else { return Ok(None) };
-        Ok(Some(Claims(Question::open(index, mac, placed.address)?)))
+        Ok(Some(Claims(ProbeRequest::open(index, mac, placed.address)?)))
     }
 
     /// Another machine that has claimed the address since the last call. It does not block.
@@ -107,24 +107,28 @@ fn own_macs() -> io::Result<Vec<Mac>> {
 
 /// The frame that asks for an address, and a socket for its answers.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct ProbeRequest {
     socket: Socket,
     frame: Vec<u8>,
 }
 
-impl Question {
-    fn open(index: u32, mac: [u8; 6], address: IpAddr) -> io::Result<Question> {
+impl ProbeRequest {
+    fn open(index: u32, mac: [u8; 6], address: IpAddr) -> io::Result<ProbeRequest> {
         let frame = match address {
             IpAddr::V4(ip) => frames::arp_probe(mac, ip),
             IpAddr::V6(ip) => frames::solicitation(mac, ip),
         };
-        Question::with_frame(index, address, frame)
+        ProbeRequest::with_frame(index, address, frame)
     }
 
-    pub(super) fn with_frame(index: u32, address: IpAddr, frame: Vec<u8>) -> io::Result<Question> {
+    pub(super) fn with_frame(
+        index: u32,
+        address: IpAddr,
+        frame: Vec<u8>,
+    ) -> io::Result<ProbeRequest> {
         let protocol = if address.is_ipv4() { ARP } else { IPV6 };
         let socket = packet_socket::open(index, Type::RAW, protocol, &filter(address))?;
-        Ok(Question { socket, frame })
+        Ok(ProbeRequest { socket, frame })
     }
 
     pub(super) fn send(&self) {

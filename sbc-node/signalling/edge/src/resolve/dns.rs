@@ -1,6 +1,6 @@
 //! The lookups of RFC 3263 §4 with hickory, on the tokio runtime.
 //!
-//! This file decides which lookups a question takes; `plan.rs` orders their results.
+//! This file decides which lookups a query takes; `plan.rs` orders their results.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -33,7 +33,7 @@ const NEGATIVE_TTL: Duration = Duration::from_secs(30);
 const TIMEOUT_TTL: Duration = Duration::from_secs(3);
 /// Longest time that a result is cached if it is incomplete, because one of its lookups failed.
 const PARTIAL_TTL: Duration = Duration::from_secs(30);
-/// Longest time for all the questions about one name. The records found until then are used.
+/// Longest time for all the queries about one name. The records found until then are used.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
 
 /// The settings of the resolver.
@@ -43,9 +43,9 @@ pub struct Settings {
     pub servers: Vec<SocketAddr>,
     /// The system's name servers and search list.
     pub system: PathBuf,
-    /// Longest time for one question to one server.
+    /// Longest time for one query to one server.
     pub timeout: Duration,
-    /// Questions to one server before the next.
+    /// Queries to one server before the next.
     pub attempts: usize,
 }
 
@@ -88,7 +88,7 @@ pub async fn serve<D, F>(
     }
 }
 
-/// Answers one question of RFC 3263, with all the lookups that it takes.
+/// Answers one query of RFC 3263, with all the lookups that it takes.
 pub async fn lookup(client: &Client, key: Key) -> DnsAnswer {
     lookup_within(client, key, LOOKUP_MAX).await
 }

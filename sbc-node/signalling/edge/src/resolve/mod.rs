@@ -59,7 +59,7 @@ impl Usable {
     }
 }
 
-/// A question to the DNS. Equal questions share one answer.
+/// A query to the DNS. Equal queries share one answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
     /// Lower case.

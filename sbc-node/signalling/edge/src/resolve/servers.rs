@@ -91,7 +91,7 @@ impl Client {
         self.servers.load_full()
     }
 
-    /// The answer section for one question; empty if there is no such name or record.
+    /// The answer section for one query; empty if there is no such name or record.
     ///
     /// # Errors
     /// The failure of the last server.

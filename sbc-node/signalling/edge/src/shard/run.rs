@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use media_sockets::{Events, Messages, Poller, Ready};
-use sbc_contract::consult::Question;
+use sbc_contract::consult::ServiceQuery;
 use sbc_contract::media::Anchor;
 use sbc_contract::net::{Flow, Interface, Transmit};
 use sbc_contract::presence::PresenceReply;
@@ -74,11 +74,11 @@ pub trait NodeHandle: Send {
         let _ = (id, ask);
         false
     }
-    /// Asks services outside the node about a call; gives the question back if it could not be
+    /// Asks services outside the node about a call; gives the query back if it could not be
     /// queued.
-    fn ask(&mut self, id: ResolveId, question: Box<Question>) -> Option<Box<Question>> {
+    fn ask(&mut self, id: ResolveId, query: Box<ServiceQuery>) -> Option<Box<ServiceQuery>> {
         let _ = id;
-        Some(question)
+        Some(query)
     }
     /// Requests capacity in a limit for one more call; false if the request could not be queued.
     fn request_capacity(&mut self, id: ResolveId, request: CapacityRequest) -> bool {
@@ -631,9 +631,9 @@ impl<M: Machine> Shard<M> {
                         self.machine.handle(now, input, &mut *self.anchor);
                     }
                 }
-                Output::Ask { id, question } => {
-                    if let Some(question) = self.node.ask(id, question) {
-                        let input = Input::Answered { id, reply: question.unanswered() };
+                Output::Ask { id, query } => {
+                    if let Some(query) = self.node.ask(id, query) {
+                        let input = Input::Answered { id, reply: query.unanswered() };
                         self.machine.handle(now, input, &mut *self.anchor);
                     }
                 }
@@ -649,7 +649,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Passes an input to the machine of another shard. If a question cannot be
+    /// Passes an input to the machine of another shard. If a query cannot be
     /// delivered, it is answered here.
     fn hand_over(&mut self, shard: u32, input: Input, now: Instant) {
         let input = self.complete(input);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_contract::media::Anchor;
-use sbc_contract::{ComponentOrder, DynCore, Input};
+use sbc_contract::{ComponentCommand, DynCore, Input};
 use tokio::sync::oneshot;
 
 use super::command::Command;
@@ -100,10 +100,10 @@ impl Shards {
         all.find(|(shard, then)| !answers(*shard) && !turned(*shard, then)).map(|(shard, _)| shard)
     }
 
-    /// Gives a shard the order of a component, and waits while its queue is full.
-    pub async fn order(&self, shard: usize, order: ComponentOrder) {
+    /// Gives a shard the command of a component, and waits while its queue is full.
+    pub async fn send_command(&self, shard: usize, command: ComponentCommand) {
         if let Some(handle) = self.handles.get(shard) {
-            handle.put(Command::Input(Input::Order(Box::new(order)))).await;
+            handle.put(Command::Input(Input::Component(Box::new(command)))).await;
         }
     }
 

@@ -277,9 +277,9 @@ impl EventHub {
             ];
             details.extend(users(&cdr.billing));
             details.extend(cdr.b.as_ref().map(|b| ("trunk-b", b.trunk.to_string())));
-            if let Some((visit, wait_ms)) = cdr.queue() {
-                details.push(("queue", visit.queue.to_string()));
-                details.push(("queue-outcome", visit.outcome.as_str().to_owned()));
+            if let Some((entry, wait_ms)) = cdr.queue() {
+                details.push(("queue", entry.queue.to_string()));
+                details.push(("queue-outcome", entry.outcome.as_str().to_owned()));
                 details.push(("wait-ms", wait_ms.to_string()));
             }
             let transferred = cdr.billing.transfer_of;
@@ -410,12 +410,12 @@ fn answered(
         details.extend(known);
     }
     details.extend(users(billing));
-    details.extend(billing.queue.as_ref().map(|visit| ("queue", visit.queue.to_string())));
+    details.extend(billing.queue.as_ref().map(|entry| ("queue", entry.queue.to_string())));
     details.extend(billing.transfer_of.map(|call| ("transfer-of", call.to_string())));
     details
 }
 
-/// The details that name the registered users of a call, and the caller's wish for privacy.
+/// The details that name the registered users of a call, and the caller's request for privacy.
 fn users(billing: &Billing) -> impl Iterator<Item = (&'static str, String)> {
     let users = [("user", &billing.user), ("called-user", &billing.called_user)];
     let users = users.into_iter().filter_map(|(key, user)| Some((key, user.as_ref()?.to_string())));

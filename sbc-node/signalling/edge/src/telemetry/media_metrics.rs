@@ -108,7 +108,7 @@ impl Source for KernelMetrics {
         let status = self.0.status();
         samples! { out;
             /// Flows (one direction of one stream component each) that the kernel relays.
-            gauge "sbc_kernel_flows" {way: status.way} = status.flows;
+            gauge "sbc_kernel_flows" {way: status.backend} = status.flows;
             /// Kernel flows on standby for other nodes' calls.
             gauge "sbc_kernel_standby_flows" = status.standby;
         }

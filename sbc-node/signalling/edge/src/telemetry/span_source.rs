@@ -193,13 +193,13 @@ impl SpanProcessor for Queue {
 fn by_the_ladder(span: &mut SpanData) {
     let (mut start, mut end) = (None, None);
     span.attributes.retain(|attribute| {
-        let place = match attribute.key.as_str() {
+        let slot = match attribute.key.as_str() {
             START => &mut start,
             END => &mut end,
             _ => return true,
         };
         if let Value::I64(nanos) = attribute.value {
-            *place = u64::try_from(nanos).ok().map(|n| UNIX_EPOCH + Duration::from_nanos(n));
+            *slot = u64::try_from(nanos).ok().map(|n| UNIX_EPOCH + Duration::from_nanos(n));
         }
         false
     });

@@ -22,7 +22,7 @@ use super::{Settings, send_error, sockopt};
 const RECENT_MAX: usize = 512;
 /// The number of bytes of a datagram that are hashed to identify it. An ICMP error that quotes less
 /// is matched by its destination only.
-const PRINT_BYTES: usize = 256;
+const FINGERPRINT_BYTES: usize = 256;
 
 struct Outgoing {
     to: SocketAddr,
@@ -34,7 +34,7 @@ struct Outgoing {
 /// ones from the processor's cache.
 struct Sent {
     to: SocketAddr,
-    print: u64,
+    fingerprint: u64,
     token: SendToken,
 }
 
@@ -62,7 +62,7 @@ pub struct UdpListener {
     queue: VecDeque<Outgoing>,
     queue_max: usize,
     recent: VecDeque<Sent>,
-    prints: DefaultHashBuilder,
+    fingerprints: DefaultHashBuilder,
     /// The kernel's count of dropped datagrams, which wraps around.
     dropped: u32,
     is_floating: bool,
@@ -101,7 +101,7 @@ impl UdpListener {
             queue: VecDeque::new(),
             queue_max: settings.udp_queue_max,
             recent: VecDeque::new(),
-            prints: DefaultHashBuilder::default(),
+            fingerprints: DefaultHashBuilder::default(),
             dropped: 0,
             is_floating: settings.floating.contains(&local.ip()),
             is_fenced: settings.is_fenced,
@@ -198,8 +198,8 @@ impl UdpListener {
                             if self.recent.len() >= RECENT_MAX {
                                 self.recent.pop_front();
                             }
-                            let print = print(&self.prints, &out.data);
-                            self.recent.push_back(Sent { to: out.to, print, token });
+                            let fingerprint = fingerprint(&self.fingerprints, &out.data);
+                            self.recent.push_back(Sent { to: out.to, fingerprint, token });
                         }
                     }
                 }
@@ -264,17 +264,17 @@ impl UdpListener {
     /// Finds the message that an ICMP error is about.
     pub fn sent(&mut self, error: &Unreached) -> Option<Failure> {
         let Unreached { to, errno, quote, .. } = error;
-        let quoted = print(&self.prints, quote);
-        let hit = self.recent.iter().rposition(|sent| sent.to == *to && sent.print == quoted);
-        let short = quote.len() < PRINT_BYTES;
+        let quoted = fingerprint(&self.fingerprints, quote);
+        let hit = self.recent.iter().rposition(|sent| sent.to == *to && sent.fingerprint == quoted);
+        let short = quote.len() < FINGERPRINT_BYTES;
         let hit = hit.or_else(|| self.recent.iter().rposition(|sent| short && sent.to == *to));
         let sent = hit.and_then(|i| self.recent.remove(i))?;
         Some((sent.token, send_error(*errno)))
     }
 }
 
-fn print(prints: &DefaultHashBuilder, message: &[u8]) -> u64 {
-    prints.hash_one(message.get(..PRINT_BYTES).unwrap_or(message))
+fn fingerprint(fingerprints: &DefaultHashBuilder, message: &[u8]) -> u64 {
+    fingerprints.hash_one(message.get(..FINGERPRINT_BYTES).unwrap_or(message))
 }
 
 /// The number of retries of a datagram. "Connection refused" is always about an earlier datagram;

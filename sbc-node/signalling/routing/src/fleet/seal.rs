@@ -225,8 +225,8 @@ impl Replays {
             // A seal from a clock that is ahead stays valid for twice the skew.
             self.turn = Some(now + SKEW_MAX * 2);
         }
-        let print = u64::try_from(opened.mac >> 64).unwrap_or(0);
-        !self.old.contains(&print) && self.young.insert(print)
+        let fingerprint = u64::try_from(opened.mac >> 64).unwrap_or(0);
+        !self.old.contains(&fingerprint) && self.young.insert(fingerprint)
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) enum Guessed {
     Users,
 }
 
-/// The rule behind a refusal, by its place in the configuration.
+/// The rule behind a refusal, by its position in the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusingRule {
     /// A rule in the access list of the interface; `None` if no rule matched.

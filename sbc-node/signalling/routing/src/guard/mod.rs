@@ -419,12 +419,12 @@ impl Guard {
             (interface, &origin, RefusingRule::InterfaceAccess),
             (trunk, &of_trunk, RefusingRule::TrunkAccess),
         ];
-        for (list, origin, place) in lists {
+        for (list, origin, locate) in lists {
             let Some(list) = list else { continue };
             match list.decide(origin, facts.method) {
                 Access::Drop => return Verdict::Drop(Reason::Access),
                 Access::Reject => {
-                    let rule = place(list.rule_for(origin, facts.method));
+                    let rule = locate(list.rule_for(origin, facts.method));
                     return reject(403, None, Reason::Access, rule);
                 }
                 Access::Allow => {}

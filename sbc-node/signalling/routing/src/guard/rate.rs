@@ -2,7 +2,7 @@
 //! limits that follow the node's load.
 //!
 //! A bucket is a single number, the time at which it is full again, in a bounded table. A full
-//! bucket carries no information, so its place can be reused. If every place is taken by a busy
+//! bucket carries no information, so its slot can be reused. If every slot is taken by a busy
 //! bucket, the request passes and is counted as not limited. Buckets lie in stripes by their key,
 //! so that shards seldom meet.
 //!
@@ -136,7 +136,7 @@ struct Buckets {
 /// Stripes of the table, unless it is small.
 const STRIPES: usize = 64;
 const BUCKETS_PER_STRIPE: usize = 128;
-/// Places searched for one that can be reused.
+/// Slots searched for one that can be reused.
 const SWEEP: usize = 32;
 /// A share of 1.
 const WHOLE: f64 = 65_536.0;
@@ -308,7 +308,7 @@ impl Limit {
 }
 
 impl Buckets {
-    /// The bucket of `key`, made if necessary. `None` if no place can be reused.
+    /// The bucket of `key`, made if necessary. `None` if no slot can be reused.
     fn slot(&mut self, key: u64, now: u64) -> Option<&mut (u64, u64)> {
         if let Some(at) = self.index.get(&key) {
             return self.slots.get_mut(*at as usize);

@@ -288,30 +288,30 @@ pub(super) fn is_number(text: &str) -> bool {
 /// the newer one replaces the other. Only requests with a correct password write to it.
 pub struct Replays {
     hasher: DefaultHashBuilder,
-    places: Box<[AtomicU64]>,
+    slots: Box<[AtomicU64]>,
 }
 
 impl Replays {
-    /// A table of `places` slots, rounded up to a power of two; a million slots take 8 MB.
-    pub fn new(places: usize) -> Self {
-        let places = (0..places.next_power_of_two().max(2)).map(|_| AtomicU64::new(0));
-        Replays { hasher: DefaultHashBuilder::default(), places: places.collect() }
+    /// A table of `slot_count` slots, rounded up to a power of two; a million slots take 8 MB.
+    pub fn new(slot_count: usize) -> Self {
+        let slots = (0..slot_count.next_power_of_two().max(2)).map(|_| AtomicU64::new(0));
+        Replays { hasher: DefaultHashBuilder::default(), slots: slots.collect() }
     }
 
     /// Records a use of a nonce. Without `qop` the count is 0 and the nonce can be used once.
     fn take(&self, nonce: &str, count: u32) -> Use {
         let hash = self.hasher.hash_one(nonce);
-        let index = usize::try_from(hash).unwrap_or(0) & (self.places.len() - 1);
-        let Some(place) = self.places.get(index) else { return Use::Old };
-        let print = hash >> 32 << 32;
+        let index = usize::try_from(hash).unwrap_or(0) & (self.slots.len() - 1);
+        let Some(slot) = self.slots.get(index) else { return Use::Old };
+        let fingerprint = hash >> 32 << 32;
         let count = u64::from(count.max(1));
         let update = |seen: u64| {
-            let same = seen >> 32 << 32 == print;
-            (!same || seen & u64::from(u32::MAX) < count).then_some(print | count)
+            let same = seen >> 32 << 32 == fingerprint;
+            (!same || seen & u64::from(u32::MAX) < count).then_some(fingerprint | count)
         };
-        match place.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update) {
+        match slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update) {
             Ok(_) => Use::New,
-            Err(seen) if seen == print | count => Use::Last,
+            Err(seen) if seen == fingerprint | count => Use::Last,
             Err(_) => Use::Old,
         }
     }

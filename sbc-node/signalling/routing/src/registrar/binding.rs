@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::gruu::{Device, print};
+use super::gruu::{Device, device_fingerprint};
 use super::push::PushTarget;
 use super::upstream::{Upstream, device_key};
 use crate::net::{ConnId, Flow, InterfaceId, Transport};
@@ -355,7 +355,9 @@ impl Binding {
             Device::Sleeping(token) | Device::Silent(token) => self.has_token(token),
             Device::Temporary(_) if self.instance().is_empty() => false,
             Device::Contact(key) => self.device_key() == *key,
-            Device::Temporary(known) => print(self.instance(), self.call_id()) == *known,
+            Device::Temporary(known) => {
+                device_fingerprint(self.instance(), self.call_id()) == *known
+            }
         }
     }
 
@@ -376,7 +378,7 @@ impl Binding {
         *record.call_id == *self.call_id() && self.cseq > record.cseq
     }
 
-    /// The order to delete this binding from the replicated state, unless the device has since
+    /// The command to delete this binding from the replicated state, unless the device has since
     /// registered at another node.
     pub(super) fn gone(&self) -> Gone {
         Gone { contact: self.key(), own_only: self.own }

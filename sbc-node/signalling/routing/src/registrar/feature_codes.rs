@@ -57,7 +57,7 @@ pub enum AgentCode {
 
 /// The change that a dialled code asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum SettingsChange {
     /// Forwards calls: all of them if no reason is given. Without a target, forwarding is turned
     /// off.
     Forward {
@@ -116,7 +116,7 @@ impl FeatureCodes {
     }
 
     /// The change that a dialled text asks for; `None` if it is not a code.
-    pub fn read(&self, dialled: &str) -> Option<Wish> {
+    pub fn read(&self, dialled: &str) -> Option<SettingsChange> {
         let (is_on, rest) = match dialled.as_bytes().first()? {
             b'*' => (true, dialled.trim_start_matches('*')),
             b'#' => (false, dialled.trim_start_matches('#')),
@@ -128,9 +128,9 @@ impl FeatureCodes {
         let is = |own: &Option<Box<str>>| own.as_deref() == Some(code);
         if is(&self.do_not_disturb) {
             return Some(if parts.next().is_none() {
-                Wish::DoNotDisturb(is_on)
+                SettingsChange::DoNotDisturb(is_on)
             } else {
-                Wish::Incomplete
+                SettingsChange::Incomplete
             });
         }
         let when = match () {
@@ -141,7 +141,7 @@ impl FeatureCodes {
             () => return None,
         };
         if !is_on {
-            return Some(Wish::Forward { when, to: None, ring: None });
+            return Some(SettingsChange::Forward { when, to: None, ring: None });
         }
         let number = parts.next().filter(|number| UserSettings::is_target(number));
         let ring = match parts.next() {
@@ -154,9 +154,9 @@ impl FeatureCodes {
         Some(match (number, ring, parts.next()) {
             (Some(number), Some(ring), None) => {
                 let ring = ring.map(Duration::from_secs);
-                Wish::Forward { when, to: Some(number.into()), ring }
+                SettingsChange::Forward { when, to: Some(number.into()), ring }
             }
-            _ => Wish::Incomplete,
+            _ => SettingsChange::Incomplete,
         })
     }
 }
@@ -165,11 +165,15 @@ impl UserSettings {
     /// The settings after a code was dialled.
     ///
     /// `configured` are the settings in the entry of the user.
-    pub fn after(&self, wish: &Wish, configured: &UserSettings) -> UserSettings {
+    pub fn after(
+        &self,
+        settings_change: &SettingsChange,
+        configured: &UserSettings,
+    ) -> UserSettings {
         let mut settings = self.clone();
-        match wish {
-            Wish::DoNotDisturb(on) => settings.do_not_disturb = *on,
-            Wish::Forward { when, to, ring } => {
+        match settings_change {
+            SettingsChange::DoNotDisturb(on) => settings.do_not_disturb = *on,
+            SettingsChange::Forward { when, to, ring } => {
                 let target = match when {
                     None => &mut settings.always,
                     Some(Unreached::Busy) => &mut settings.busy,
@@ -180,7 +184,7 @@ impl UserSettings {
                 settings.ring = ring.or(settings.ring);
                 settings.end_ring_with_forwarding(self, configured);
             }
-            Wish::Incomplete => {}
+            SettingsChange::Incomplete => {}
         }
         settings
     }
@@ -205,9 +209,13 @@ mod tests {
         }
     }
 
-    fn forward(when: Option<Unreached>, to: Option<&str>, seconds: Option<u64>) -> Option<Wish> {
+    fn forward(
+        when: Option<Unreached>,
+        to: Option<&str>,
+        seconds: Option<u64>,
+    ) -> Option<SettingsChange> {
         let ring = seconds.map(Duration::from_secs);
-        Some(Wish::Forward { when, to: to.map(Into::into), ring })
+        Some(SettingsChange::Forward { when, to: to.map(Into::into), ring })
     }
 
     #[test]
@@ -227,29 +235,29 @@ mod tests {
 
     #[test]
     fn codes_are_read_as_phones_send_them() {
-        for (dialled, wish) in [
+        for (dialled, settings_change) in [
             ("*21*+4930123#", forward(None, Some("+4930123"), None)),
             ("**21*030123", forward(None, Some("030123"), None)),
             ("*61*100*15#", forward(Some(Unreached::NoAnswer), Some("100"), Some(15))),
             ("*67*100#", forward(Some(Unreached::Busy), Some("100"), None)),
             ("#21#", forward(None, None, None)),
             ("##61#", forward(Some(Unreached::NoAnswer), None, None)),
-            ("*26#", Some(Wish::DoNotDisturb(true))),
-            ("#26", Some(Wish::DoNotDisturb(false))),
+            ("*26#", Some(SettingsChange::DoNotDisturb(true))),
+            ("#26", Some(SettingsChange::DoNotDisturb(false))),
             // The number is missing, the time is invalid, or there are too many fields.
-            ("*21#", Some(Wish::Incomplete)),
-            ("*21*#", Some(Wish::Incomplete)),
-            ("*61*100*4#", Some(Wish::Incomplete)),
-            ("*21*100*20#", Some(Wish::Incomplete)),
-            ("*61*100*20*9#", Some(Wish::Incomplete)),
-            ("*26*1#", Some(Wish::Incomplete)),
+            ("*21#", Some(SettingsChange::Incomplete)),
+            ("*21*#", Some(SettingsChange::Incomplete)),
+            ("*61*100*4#", Some(SettingsChange::Incomplete)),
+            ("*21*100*20#", Some(SettingsChange::Incomplete)),
+            ("*61*100*20*9#", Some(SettingsChange::Incomplete)),
+            ("*26*1#", Some(SettingsChange::Incomplete)),
             // Codes that are not in use, and texts that are not codes.
             ("*62*100#", None),
             ("*98", None),
             ("2126", None),
             ("", None),
         ] {
-            assert_eq!(codes().read(dialled), wish, "{dialled}");
+            assert_eq!(codes().read(dialled), settings_change, "{dialled}");
         }
         assert_eq!(FeatureCodes::default().read("*21*100#"), None, "off by default");
     }
@@ -275,8 +283,8 @@ mod tests {
     #[test]
     fn a_code_changes_one_setting() {
         let before = UserSettings { busy: Some("7".into()), ..UserSettings::default() };
-        let wish = codes().read("*61*100*15#").unwrap();
-        let after = before.after(&wish, &UserSettings::default());
+        let settings_change = codes().read("*61*100*15#").unwrap();
+        let after = before.after(&settings_change, &UserSettings::default());
         assert_eq!(after.target(Unreached::Busy), Some("7"));
         assert_eq!(after.target(Unreached::NoAnswer), Some("100"));
         assert_eq!(after.ring(), Some(Duration::from_secs(15)));

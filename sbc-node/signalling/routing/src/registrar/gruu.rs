@@ -14,7 +14,7 @@ const PREFIX: &str = "tgruu.";
 /// Maximum length of the encoded text. Longer ones are refused without decoding.
 const TEXT_MAX: usize = 700;
 /// Bytes of the fingerprint.
-const PRINT: usize = 8;
+const FINGERPRINT: usize = 8;
 
 /// The key of temporary GRUUs, which all nodes of a cluster share. No `Debug`: it is secret.
 #[derive(Clone, Default)]
@@ -43,21 +43,21 @@ pub enum Device {
 pub struct Invalid;
 
 /// Fingerprint of a device and the Call-ID of its registrations.
-pub(super) fn print(instance: &str, call_id: &str) -> u64 {
+pub(super) fn device_fingerprint(instance: &str, call_id: &str) -> u64 {
     let length = u64::try_from(instance.len()).unwrap_or(u64::MAX);
     let digest = Sha256::new()
         .chain_update(length.to_be_bytes())
         .chain_update(instance.as_bytes())
         .chain_update(call_id.as_bytes())
         .finalize();
-    digest.iter().take(PRINT).fold(0, |print, &byte| print << 8 | u64::from(byte))
+    digest.iter().take(FINGERPRINT).fold(0, |fingerprint, &byte| fingerprint << 8 | u64::from(byte))
 }
 
 impl GruuKey {
     /// Makes a user part; another `salt` gives another one. `None` if the library refuses to
     /// encrypt.
-    pub(super) fn mint(&self, aor: &str, print: u64, salt: u64) -> Option<String> {
-        let mut text = print.to_be_bytes().to_vec();
+    pub(super) fn mint(&self, aor: &str, fingerprint: u64, salt: u64) -> Option<String> {
+        let mut text = fingerprint.to_be_bytes().to_vec();
         text.extend_from_slice(aor.as_bytes());
         // The nonce is derived from salt and text, so that different texts never share one.
         let mut sign = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &self.0));
@@ -86,9 +86,9 @@ impl GruuKey {
         let (nonce, sealed) = sealed.split_at_mut_checked(aead::NONCE_LEN)?;
         let nonce = aead::Nonce::try_assume_unique_for_key(nonce).ok()?;
         let text = self.cipher()?.open_in_place(nonce, aead::Aad::empty(), sealed).ok()?;
-        let (print, aor) = text.split_at_checked(PRINT)?;
-        let print = u64::from_be_bytes(print.try_into().ok()?);
-        Some((std::str::from_utf8(aor).ok()?.to_owned(), print))
+        let (fingerprint, aor) = text.split_at_checked(FINGERPRINT)?;
+        let fingerprint = u64::from_be_bytes(fingerprint.try_into().ok()?);
+        Some((std::str::from_utf8(aor).ok()?.to_owned(), fingerprint))
     }
 
     /// The cipher. It has a derived key, because the GRUU key itself generates the nonces.
@@ -106,12 +106,12 @@ mod tests {
     #[test]
     fn a_sealed_gruu_opens_only_with_the_same_key() {
         let key = GruuKey([7; 32]);
-        let print = print("urn:uuid:1", "call");
-        let one = key.mint("alice@example.com", print, 1).unwrap_or_default();
-        let two = key.mint("alice@example.com", print, 2).unwrap_or_default();
+        let fingerprint = device_fingerprint("urn:uuid:1", "call");
+        let one = key.mint("alice@example.com", fingerprint, 1).unwrap_or_default();
+        let two = key.mint("alice@example.com", fingerprint, 2).unwrap_or_default();
         assert_ne!(one, two, "two of one device cannot be linked");
         for text in [&one, &two] {
-            assert_eq!(key.open(text), Some(Ok(("alice@example.com".to_owned(), print))));
+            assert_eq!(key.open(text), Some(Ok(("alice@example.com".to_owned(), fingerprint))));
             assert_eq!(GruuKey([8; 32]).open(text), Some(Err(Invalid)));
         }
         assert_eq!(key.open("alice"), None);

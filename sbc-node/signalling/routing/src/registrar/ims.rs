@@ -90,9 +90,10 @@ impl ImsCaller {
     /// and is not anonymous: some cores believe From.
     pub fn of(phones: &[Arc<ImsPhone>], request: &Message, is_nameless: bool) -> Option<ImsCaller> {
         let from = request.from().ok()?.uri().ok()?;
-        let wishes = [HeaderName::PPreferredIdentity, HeaderName::PAssertedIdentity];
-        let wishes = wishes.into_iter().flat_map(|name| request.values(name));
-        let preferred: Vec<UriRef<'_>> = wishes.take(PREFERRED_MAX).filter_map(uri_in).collect();
+        let preferred_headers = [HeaderName::PPreferredIdentity, HeaderName::PAssertedIdentity];
+        let preferred_headers = preferred_headers.into_iter().flat_map(|name| request.values(name));
+        let preferred: Vec<UriRef<'_>> =
+            preferred_headers.take(PREFERRED_MAX).filter_map(uri_in).collect();
         let is_preferred =
             |phone: &ImsPhone| preferred.iter().any(|it| phone.identity(*it).is_some());
         let mut senders = phones.iter().filter(|phone| is_nameless || phone.may_be_from(from));

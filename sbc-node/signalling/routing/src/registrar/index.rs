@@ -16,7 +16,7 @@ const PART_SHIFT: u32 = 20;
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     hash: u32,
-    place: u32,
+    slot: u32,
 }
 
 impl Entry {
@@ -40,22 +40,22 @@ impl Index {
     /// The slot with this name; `is` says whether a slot has it.
     pub(super) fn find(&self, name: &str, is: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(name);
-        let same = |e: &Entry| e.hash == hash && is(e.place);
-        self.parts.get(part(hash))?.find(widen(hash), same).map(|e| e.place)
+        let same = |e: &Entry| e.hash == hash && is(e.slot);
+        self.parts.get(part(hash))?.find(widen(hash), same).map(|e| e.slot)
     }
 
     /// Adds a name, which must not be in the index yet.
-    pub(super) fn insert(&mut self, name: &str, place: u32) {
+    pub(super) fn insert(&mut self, name: &str, slot: u32) {
         let hash = self.hash(name);
         if let Some(part) = self.parts.get_mut(part(hash)) {
-            part.insert_unique(widen(hash), Entry { hash, place }, Entry::hash);
+            part.insert_unique(widen(hash), Entry { hash, slot }, Entry::hash);
         }
     }
 
-    pub(super) fn remove(&mut self, name: &str, place: u32) {
+    pub(super) fn remove(&mut self, name: &str, slot: u32) {
         let hash = self.hash(name);
         let Some(part) = self.parts.get_mut(part(hash)) else { return };
-        if let Ok(found) = part.find_entry(widen(hash), |e| e.place == place) {
+        if let Ok(found) = part.find_entry(widen(hash), |e| e.slot == slot) {
             found.remove();
         }
     }
@@ -85,17 +85,17 @@ mod tests {
         let names: Vec<String> = (0..5_000).map(|n| format!("user{n}@example.com")).collect();
         let mut index = Index::new();
         let find = |index: &Index, name: &str| {
-            index.find(name, |place| names.get(place as usize).is_some_and(|n| n == name))
+            index.find(name, |slot| names.get(slot as usize).is_some_and(|n| n == name))
         };
-        for (place, name) in (0..).zip(&names) {
+        for (slot, name) in (0..).zip(&names) {
             assert_eq!(find(&index, name), None);
-            index.insert(name, place);
+            index.insert(name, slot);
         }
-        for (place, name) in (0..).zip(&names).step_by(2) {
-            index.remove(name, place);
+        for (slot, name) in (0..).zip(&names).step_by(2) {
+            index.remove(name, slot);
         }
-        for (place, name) in (0..).zip(&names) {
-            assert_eq!(find(&index, name), (place % 2 == 1).then_some(place));
+        for (slot, name) in (0..).zip(&names) {
+            assert_eq!(find(&index, name), (slot % 2 == 1).then_some(slot));
         }
         assert!(index.parts.iter().all(|part| part.len() < 5_000 / PARTS), "spread over all");
     }

@@ -37,7 +37,7 @@ pub use binding::{
     AorRecord, AorState, BindingRecord, Gone, LocatedContact, Reach, ReplicatedBinding, contact_key,
 };
 pub use ephemeral::Ephemeral;
-pub use feature_codes::{AgentCode, AgentSwitch, FeatureCodes, PickupCode, Wish};
+pub use feature_codes::{AgentCode, AgentSwitch, FeatureCodes, PickupCode, SettingsChange};
 pub use flows::{FlowKey, Flows};
 pub use gruu::{Device, GruuKey, Invalid};
 pub use ims::{ImsCaller, ImsHop, ImsPhone, ImsRegistration};
@@ -386,7 +386,7 @@ impl Registrar {
         uri: &UriRef<'_>,
     ) -> Result<(String, Device), Invalid> {
         if let Some(opened) = self.policy.gruu_key.open(user) {
-            return opened.map(|(aor, print)| (aor, Device::Temporary(print)));
+            return opened.map(|(aor, fingerprint)| (aor, Device::Temporary(fingerprint)));
         }
         if let Some(behind) = self.behind(uri) {
             return Ok(behind);

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::aor::join;
 use super::auth::{Access, Users};
 use super::binding::{Binding, ContactInfo, Gone, contact_key};
-use super::gruu::print;
+use super::gruu::device_fingerprint;
 use super::nat::{is_natted, is_natted_at_front};
 use super::phone::Arrival;
 use super::policy::{Overflow, RegistrarPolicy};
@@ -72,7 +72,7 @@ struct GrantedContact<'a> {
 }
 
 /// The change that a request asks for.
-enum Wish<'a> {
+enum BindingChange<'a> {
     /// No Contact: only list the bindings.
     Nothing,
     /// `Contact: *`.
@@ -122,11 +122,11 @@ pub(super) fn check_register(
     }
     let path: String = message.values(HeaderName::Path).collect::<Vec<_>>().join(",");
     outbound_first_hop(message, &path)?;
-    let wish = wish(policy, flow, message, &path)?;
-    let all = matches!(wish, Wish::RemoveAll);
-    let contacts = match wish {
-        Wish::Nothing | Wish::RemoveAll => Vec::new(),
-        Wish::Contacts(contacts) => contacts
+    let binding_change = binding_change(policy, flow, message, &path)?;
+    let all = matches!(binding_change, BindingChange::RemoveAll);
+    let contacts = match binding_change {
+        BindingChange::Nothing | BindingChange::RemoveAll => Vec::new(),
+        BindingChange::Contacts(contacts) => contacts
             .into_iter()
             .map(|GrantedContact { said, seconds }| upstream::PhoneContact {
                 contact: said.contact.into(),
@@ -160,8 +160,8 @@ fn carry_out(
     let aor = address_of_record(policy, users, message, access)?;
     let path: String = message.values(HeaderName::Path).collect::<Vec<_>>().join(",");
     outbound_first_hop(message, &path)?;
-    let wish = wish(policy, flow, message, &path)?;
-    if let Wish::Contacts(contacts) = &wish
+    let binding_change = binding_change(policy, flow, message, &path)?;
+    if let BindingChange::Contacts(contacts) = &binding_change
         && let [GrantedContact { said, seconds: seconds @ 1.. }] = &**contacts
         && granted.is_none()
         && table.refresh(now, &aor, said, *seconds, policy.contacts_max.max(1))
@@ -169,22 +169,22 @@ fn carry_out(
         return Ok(Done { aor, leaves: true, arrival: None });
     }
     let mut unseen = Vec::new();
-    let removes = !matches!(&wish, Wish::Contacts(all) if all.iter().all(|it| it.seconds > 0));
-    let (new, leaves) = match wish {
-        Wish::Nothing => return Ok(Done { aor, leaves: false, arrival: None }),
+    let removes = !matches!(&binding_change, BindingChange::Contacts(all) if all.iter().all(|it| it.seconds > 0));
+    let (new, leaves) = match binding_change {
+        BindingChange::Nothing => return Ok(Done { aor, leaves: false, arrival: None }),
         _ if !flow.transport.is_reliable() && table.is_overtaken(now, &aor, message) => {
             return Err(out_of_order());
         }
-        Wish::Contacts(contacts)
+        BindingChange::Contacts(contacts)
             if granted.is_none() && is_done(table, now, &aor, message, &contacts) =>
         {
             return Ok(Done { aor, leaves: true, arrival: None });
         }
-        Wish::RemoveAll => {
+        BindingChange::RemoveAll => {
             in_order(table.of(&aor), message)?;
             (Vec::new(), false)
         }
-        Wish::Contacts(contacts) => {
+        BindingChange::Contacts(contacts) => {
             let leaves = contacts.iter().any(|a| a.seconds > 0);
             unseen = unseen_removals(table, now, &aor, &contacts);
             (merge(table, policy, now, &aor, contacts, granted)?, leaves)
@@ -286,12 +286,12 @@ fn outbound_first_hop(message: &Message, path: &str) -> Result<(), RegistrarRepl
 }
 
 /// Steps 6 and 7: reads the Contact headers.
-fn wish<'a>(
+fn binding_change<'a>(
     policy: &RegistrarPolicy,
     flow: &Flow,
     message: &'a Message,
     path: &'a str,
-) -> Result<Wish<'a>, RegistrarReply> {
+) -> Result<BindingChange<'a>, RegistrarReply> {
     let bad = RegistrarReply::new;
     let mut contacts: Vec<GrantedContact<'a>> = Vec::new();
     let mut star = false;
@@ -307,7 +307,7 @@ fn wish<'a>(
             }
             Contact::Addr(addr) => addr,
         };
-        let contact = contact_wish(policy, flow, message, path, &addr, header)?;
+        let contact = requested_contact(policy, flow, message, path, &addr, header)?;
         flows += u32::from(contact.said.reg_id != 0 && contact.seconds > 0);
         contacts.push(contact);
         if contacts.len() > CONTACTS_MAX {
@@ -319,14 +319,14 @@ fn wish<'a>(
         return Err(bad(400, "Bad Request: several Contacts with reg-id"));
     }
     match (star, contacts.is_empty()) {
-        (false, true) => Ok(Wish::Nothing),
-        (false, false) => Ok(Wish::Contacts(contacts)),
-        (true, true) if header == Some(0) => Ok(Wish::RemoveAll),
+        (false, true) => Ok(BindingChange::Nothing),
+        (false, false) => Ok(BindingChange::Contacts(contacts)),
+        (true, true) if header == Some(0) => Ok(BindingChange::RemoveAll),
         (true, _) => Err(bad(400, "Bad Request: Contact * stands alone with Expires 0")),
     }
 }
 
-fn contact_wish<'a>(
+fn requested_contact<'a>(
     policy: &RegistrarPolicy,
     flow: &Flow,
     message: &'a Message,
@@ -353,8 +353,8 @@ fn contact_wish<'a>(
         return Err(bad(400, "Bad Request: a Contact with bnc has no user"));
     }
     // A malformed value counts as absent (§10.3 step 7, §20.19).
-    let wished = addr.params.get("expires").and_then(seconds).or(header);
-    let seconds = match wished.unwrap_or(policy.expires_default) {
+    let requested = addr.params.get("expires").and_then(seconds).or(header);
+    let seconds = match requested.unwrap_or(policy.expires_default) {
         0 => 0,
         s if s < policy.expires_min => {
             return Err(bad(423, "").with(HeaderName::MinExpires, policy.expires_min));
@@ -500,9 +500,9 @@ pub(super) fn is_repeat(
 ) -> bool {
     let to = message.to().ok().and_then(|to| to.uri().ok());
     let Some(aor) = to.and_then(|to| policy.domain_aliases.aor_of(&to)) else { return false };
-    match wish(policy, flow, message, "") {
-        Ok(Wish::Contacts(contacts)) => is_done(table, now, &aor, message, &contacts),
-        Ok(Wish::Nothing | Wish::RemoveAll) | Err(_) => false,
+    match binding_change(policy, flow, message, "") {
+        Ok(BindingChange::Contacts(contacts)) => is_done(table, now, &aor, message, &contacts),
+        Ok(BindingChange::Nothing | BindingChange::RemoveAll) | Err(_) => false,
     }
 }
 
@@ -595,7 +595,9 @@ fn ok(
                 let instance = b.instance();
                 contact.push_str(&format!(";pub-gruu=\"sip:{user}@{host};gr={instance}\""));
                 let key = &policy.gruu_key;
-                if let Some(user) = key.mint(aor, print(b.instance(), b.call_id()), salt) {
+                if let Some(user) =
+                    key.mint(aor, device_fingerprint(b.instance(), b.call_id()), salt)
+                {
                     contact.push_str(&format!(";temp-gruu=\"sip:{user}@{host};gr\""));
                 }
             }

@@ -192,7 +192,7 @@ pub struct Bindings {
     index: Index,
     aors: Slab<Aor>,
     /// The highest number of slots of `aors` that were ever in use.
-    places: usize,
+    slot_count: usize,
     wheel: TimerWheel<u32>,
     /// Slots of the addresses of record with a contact on each connection.
     by_conn: HashMap<ConnId, SmallVec<[u32; 2]>>,
@@ -231,7 +231,7 @@ impl Bindings {
             hasher: DefaultHashBuilder::default(),
             index: Index::new(),
             aors: Slab::with_capacity(capacity),
-            places: 0,
+            slot_count: 0,
             wheel: TimerWheel::with_capacity(epoch, capacity),
             by_conn: HashMap::new(),
             departures: Departures::default(),
@@ -284,16 +284,16 @@ impl Bindings {
         self.aors.iter().map(|(_, a)| (a.name.as_str(), &*a.bindings))
     }
 
-    /// The addresses of record in `places` slots of the table from `from` on, and the slot where
+    /// The addresses of record in `slot_count` slots of the table from `from` on, and the slot where
     /// the next page begins; `None` at the end.
     pub(super) fn page(
         &self,
         from: usize,
-        places: usize,
+        slot_count: usize,
     ) -> (Option<usize>, impl Iterator<Item = (&str, &[Binding])>) {
-        let to = from.saturating_add(places);
-        let next = (to < self.places).then_some(to);
-        let page = (from..to.min(self.places)).filter_map(|at| self.aors.get(at));
+        let to = from.saturating_add(slot_count);
+        let next = (to < self.slot_count).then_some(to);
+        let page = (from..to.min(self.slot_count)).filter_map(|at| self.aors.get(at));
         (next, page.map(|a| (a.name.as_str(), &*a.bindings)))
     }
 
@@ -667,7 +667,7 @@ impl Bindings {
             bindings: SmallVec::new(),
         };
         let index = u32::try_from(self.aors.insert(entry)).unwrap_or(u32::MAX);
-        self.places = self.places.max(index as usize + 1);
+        self.slot_count = self.slot_count.max(index as usize + 1);
         self.index.insert(aor, index);
         index
     }

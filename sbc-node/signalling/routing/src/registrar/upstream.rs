@@ -241,11 +241,15 @@ impl Registrar {
         }
     }
 
-    /// The registrations at the core for this node's own bindings in `places` slots of the table
+    /// The registrations at the core for this node's own bindings in `slot_count` slots of the table
     /// from `from` on, each with its address of record, and the slot where the next page begins;
     /// `None` at the end.
-    pub fn held(&self, from: usize, places: usize) -> (Option<usize>, Vec<(Box<str>, Upstream)>) {
-        let (next, page) = self.bindings.page(from, places);
+    pub fn held(
+        &self,
+        from: usize,
+        slot_count: usize,
+    ) -> (Option<usize>, Vec<(Box<str>, Upstream)>) {
+        let (next, page) = self.bindings.page(from, slot_count);
         let mut held = Vec::new();
         for (aor, bindings) in page {
             held.extend(distinct(bindings).into_iter().map(|upstream| (aor.into(), upstream)));

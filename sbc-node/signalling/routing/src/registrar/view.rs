@@ -97,16 +97,16 @@ impl Registrar {
         (total, found)
     }
 
-    /// The users in `places` slots of the table from `from` on, and the slot where the next page
+    /// The users in `slot_count` slots of the table from `from` on, and the slot where the next page
     /// begins; `None` at the end. Users that register or leave between two pages may be missed.
     pub fn page(
         &self,
         now: Instant,
         from: usize,
-        places: usize,
+        slot_count: usize,
     ) -> (Option<usize>, Vec<Registration>) {
         let now_s = self.bindings.seconds(now);
-        let (next, page) = self.bindings.page(from, places);
+        let (next, page) = self.bindings.page(from, slot_count);
         let live = |(aor, bindings): (&str, &[Binding])| {
             let live = bindings.iter().filter(|b| b.expires_s > now_s);
             let contacts: Vec<Contact> = live.map(|b| contact(b, now_s)).collect();

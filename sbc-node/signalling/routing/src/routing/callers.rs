@@ -153,7 +153,7 @@ impl Callers {
         &'a self,
         caller: &Caller<'a>,
     ) -> impl Iterator<Item = (&'a Limit, Option<Counted>)> + use<'a> {
-        let mut user = self.place(caller);
+        let mut user = self.locate(caller);
         let number = caller.number;
         self.limits.iter().enumerate().filter_map(move |(index, limit)| match &limit.config.by {
             CallsBy::User(_) | CallsBy::Domain(_) => {
@@ -168,7 +168,7 @@ impl Callers {
     }
 
     /// The index of the limit that applies to a user, and the key of the user's gate in it.
-    fn place(&self, caller: &Caller<'_>) -> Option<(usize, UserLimitKey)> {
+    fn locate(&self, caller: &Caller<'_>) -> Option<(usize, UserLimitKey)> {
         let user = caller.user?;
         let domain = user.rfind('@').and_then(|at| user.get(at..)).unwrap_or(user);
         let about = |limit: &Limit| match &limit.config.by {

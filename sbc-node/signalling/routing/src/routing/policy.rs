@@ -67,8 +67,8 @@ impl CodecPolicy {
 
     /// Rank for a stable sort: preferred codecs first.
     pub fn rank(&self, encoding: &str, clock_rate: u32) -> usize {
-        let place = self.prefer.iter().position(|n| codec_is(n, encoding, clock_rate));
-        place.unwrap_or(self.prefer.len())
+        let position = self.prefer.iter().position(|n| codec_is(n, encoding, clock_rate));
+        position.unwrap_or(self.prefer.len())
     }
 }
 

@@ -91,7 +91,7 @@ impl RateTable {
                     reason: "the prefix has a price for this time already",
                 });
             }
-            let list = lists.place(rates);
+            let list = lists.position(rates);
             if let Some(slot) = keys.get_mut(merged) {
                 *slot = (key, list, line);
             }
@@ -109,9 +109,9 @@ impl RateTable {
     /// The price of a call. `None` if the longest prefix of the number has none now.
     pub fn price(&self, number: &str, unix_s: u64) -> Option<Price> {
         let dialled = || DIALLED.iter().find_map(|prefix| number.strip_prefix(prefix));
-        let place = self.trie.lookup(international(number));
-        let place = place.or_else(|| self.trie.lookup(dialled()?))?;
-        let rates = self.rates.get(place)?;
+        let position = self.trie.lookup(international(number));
+        let position = position.or_else(|| self.trie.lookup(dialled()?))?;
+        let rates = self.rates.get(position)?;
         let valid = |rate: &&Rate| (rate.from_s..rate.until_s).contains(&unix_s);
         rates.iter().rev().find(valid).map(|rate| rate.price)
     }
@@ -135,19 +135,19 @@ impl RateTable {
 #[derive(Default)]
 struct Lists {
     all: Vec<Box<[Rate]>>,
-    places: HashMap<Box<[Rate]>, u32>,
+    positions: HashMap<Box<[Rate]>, u32>,
 }
 
 impl Lists {
-    fn place(&mut self, rates: Vec<Rate>) -> u32 {
-        if let Some(place) = self.places.get(&*rates) {
-            return *place;
+    fn position(&mut self, rates: Vec<Rate>) -> u32 {
+        if let Some(position) = self.positions.get(&*rates) {
+            return *position;
         }
-        let place = u32::try_from(self.all.len()).unwrap_or(NO_VALUE - 1);
+        let position = u32::try_from(self.all.len()).unwrap_or(NO_VALUE - 1);
         let rates: Box<[Rate]> = rates.into();
         self.all.push(rates.clone());
-        self.places.insert(rates, place);
-        place
+        self.positions.insert(rates, position);
+        position
     }
 }
 

@@ -232,7 +232,7 @@ pub struct Table {
     limited: Vec<GroupId>,
     routes: Vec<Route>,
     index: RouteIndex,
-    /// The places of the routes that answer with 302.
+    /// The positions of the routes that answer with 302.
     redirecting: Vec<usize>,
     /// The R-URI hosts that routes name, in lower case.
     domains: HashSet<String>,

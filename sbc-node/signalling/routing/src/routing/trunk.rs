@@ -184,7 +184,7 @@ with_defaults! {
         /// Its calls need credit, also those that it forwards or transfers.
         pub is_prepaid: bool,
         /// Its gateway tells the sender of a text about a failure. The SMS gateway cannot, because it has
-        /// confirmed the text to the centre already.
+        /// confirmed the text to the SMSC already.
         pub reports_failed_texts: bool,
         pub headers: HeaderPolicy,
         /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).

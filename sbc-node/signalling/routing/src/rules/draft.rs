@@ -29,7 +29,7 @@ pub struct Draft {
 
 #[derive(Clone, Debug)]
 enum Line {
-    /// The line at this place in the message.
+    /// The line at this position in the message.
     Kept(usize),
     Written {
         id: HeaderName,
@@ -41,9 +41,9 @@ enum Line {
 impl Line {
     fn view<'d>(&'d self, message: &'d Message) -> Header<'d> {
         match self {
-            Line::Kept(place) => {
+            Line::Kept(position) => {
                 let lost = Header { id: HeaderName::Other, name: "", value: "" };
-                message.header_at(*place).unwrap_or(lost)
+                message.header_at(*position).unwrap_or(lost)
             }
             Line::Written { id, name, value } => Header { id: *id, name, value },
         }

@@ -109,7 +109,7 @@ fn set_kbps(lines: &mut Vec<Line<'_>>, kbps: u32) {
     lines.retain(|line| value_of(line, "AS").or(value_of(line, "TIAS")).is_none());
     lines.retain(|line| !line.is_attribute("maxprate"));
     let at = lines.iter().position(|line| line.kind == b'b');
-    let at = at.unwrap_or_else(|| line::place_of(lines, b'b'));
+    let at = at.unwrap_or_else(|| line::position_of(lines, b'b'));
     lines.insert(at, Line::new(b'b', format!("AS:{kbps}")));
 }
 
@@ -322,7 +322,7 @@ impl Sdp<'_> {
             set_kbps(&mut media.lines, kbps);
         }
         for line in of_rtcp.into_iter().flatten() {
-            let at = line::place_of(&media.lines, b'b');
+            let at = line::position_of(&media.lines, b'b');
             media.lines.insert(at, line);
         }
     }

@@ -72,12 +72,12 @@ fn rank(kind: u8) -> usize {
     b"vosiuepcbtrzka".iter().position(|k| *k == kind).unwrap_or(usize::MAX)
 }
 
-/// The place for a further line of `kind`.
-pub(super) fn place_of(lines: &[Line<'_>], kind: u8) -> usize {
+/// The position for a further line of `kind`.
+pub(super) fn position_of(lines: &[Line<'_>], kind: u8) -> usize {
     lines.iter().position(|l| rank(l.kind) > rank(kind)).unwrap_or(lines.len())
 }
 
-/// Replaces the first line of `kind` (drops further ones), or inserts it at its place.
+/// Replaces the first line of `kind` (drops further ones), or inserts it at its position.
 pub(super) fn set<'a>(lines: &mut Vec<Line<'a>>, line: Line<'a>) {
     let kind = line.kind;
     match lines.iter().position(|l| l.kind == kind) {
@@ -94,7 +94,7 @@ pub(super) fn set<'a>(lines: &mut Vec<Line<'a>>, line: Line<'a>) {
             }
         }
         None => {
-            let at = place_of(lines, kind);
+            let at = position_of(lines, kind);
             lines.insert(at, line);
         }
     }

@@ -70,7 +70,7 @@ impl Sdp<'_> {
     /// and changes nothing unless this SDP declines that stream and the rest of the group needs its transport.
     pub fn add_placeholder(&mut self, index: usize, theirs: &Sdp<'_>) -> Option<()> {
         let mut group = self.group();
-        let heir = *group.first()?;
+        let successor = *group.first()?;
         let tagged = theirs.media.get(index)?;
         if self.media.get(index)?.port != 0 {
             return None;
@@ -78,14 +78,14 @@ impl Sdp<'_> {
         // Other ICE credentials show that the next stream has its own transport, so it can become the
         // tagged one (RFC 9143 §7.3.1).
         let ufrag = theirs.transport_attribute(tagged, "ice-ufrag")?;
-        if let Some(next) = theirs.media.get(heir).filter(|next| next.port != 0)
+        if let Some(next) = theirs.media.get(successor).filter(|next| next.port != 0)
             && theirs.transport_attribute(next, "ice-ufrag") != Some(ufrag)
         {
             return None;
         }
         let format = tagged.format(tagged.media_codecs().first()?);
         let number = self.number_in_group(&group, &format)?;
-        let member = self.media.get(heir)?;
+        let member = self.media.get(successor)?;
         let mut line: Media<'_> = tagged.clone().into_owned();
         line.formats.clear();
         line.lines = member.lines.iter().filter(|it| describes_transport(it)).cloned().collect();

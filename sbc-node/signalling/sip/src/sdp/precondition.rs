@@ -67,9 +67,9 @@ impl Segment {
         Direction::new(self.send.is_missing(), self.recv.is_missing())
     }
 
-    fn rows(&mut self, way: Direction) -> impl Iterator<Item = &mut Row> {
-        let send = way.sends().then_some(&mut self.send);
-        send.into_iter().chain(way.receives().then_some(&mut self.recv))
+    fn rows(&mut self, flow_direction: Direction) -> impl Iterator<Item = &mut Row> {
+        let send = flow_direction.sends().then_some(&mut self.send);
+        send.into_iter().chain(flow_direction.receives().then_some(&mut self.recv))
     }
 }
 
@@ -81,11 +81,13 @@ const TAGS: [(Direction, &str); 4] = [
 ];
 
 fn direction(tag: &str) -> Option<Direction> {
-    TAGS.iter().find(|(_, name)| name.eq_ignore_ascii_case(tag)).map(|(way, _)| *way)
+    TAGS.iter()
+        .find(|(_, name)| name.eq_ignore_ascii_case(tag))
+        .map(|(flow_direction, _)| *flow_direction)
 }
 
-fn tag(way: Direction) -> &'static str {
-    TAGS.iter().find(|(known, _)| *known == way).map_or("none", |(_, name)| name)
+fn tag(flow_direction: Direction) -> &'static str {
+    TAGS.iter().find(|(known, _)| *known == flow_direction).map_or("none", |(_, name)| name)
 }
 
 /// The preconditions of a stream, as the writer of its SDP sees them.
@@ -154,8 +156,8 @@ impl Preconditions {
         let mut words = value.split_ascii_whitespace();
         words.next().filter(|kind| kind.eq_ignore_ascii_case("qos"))?;
         let segment = words.next()?;
-        let way = direction(words.next()?)?;
-        self.segment(segment)?.rows(way).for_each(|row| row.is_reserved = true);
+        let flow_direction = direction(words.next()?)?;
+        self.segment(segment)?.rows(flow_direction).for_each(|row| row.is_reserved = true);
         Some(())
     }
 
@@ -165,9 +167,9 @@ impl Preconditions {
         let kind = words.next()?;
         let strength = Strength::parse(words.next()?)?;
         let segment = words.next()?;
-        let way = direction(words.next()?)?;
+        let flow_direction = direction(words.next()?)?;
         if kind.eq_ignore_ascii_case("qos") {
-            self.segment(segment)?.rows(way).for_each(|row| row.strength = strength);
+            self.segment(segment)?.rows(flow_direction).for_each(|row| row.strength = strength);
         } else {
             self.has_unknown |= strength == Strength::Mandatory;
         }
@@ -195,8 +197,8 @@ impl Media<'_> {
         let all = [("e2e", table.e2e), ("local", table.local), ("remote", table.remote)];
         let segments = all.into_iter().filter_map(|(name, segment)| Some((name, segment?)));
         for (name, Segment { send, recv }) in segments.clone() {
-            let way = tag(Direction::new(send.is_reserved, recv.is_reserved));
-            self.push_attribute("curr", &format!("qos {name} {way}"));
+            let flow_direction = tag(Direction::new(send.is_reserved, recv.is_reserved));
+            self.push_attribute("curr", &format!("qos {name} {flow_direction}"));
         }
         for (name, Segment { send, recv }) in segments.clone() {
             let rows: &[(Row, &str)] = if send.strength == recv.strength {
@@ -204,8 +206,11 @@ impl Media<'_> {
             } else {
                 &[(send, "send"), (recv, "recv")]
             };
-            for (row, way) in rows {
-                self.push_attribute("des", &format!("qos {} {name} {way}", row.strength.as_str()));
+            for (row, flow_direction) in rows {
+                self.push_attribute(
+                    "des",
+                    &format!("qos {} {name} {flow_direction}", row.strength.as_str()),
+                );
             }
         }
         for (name, segment) in segments.filter(|(_, s)| s.missing() != Direction::Inactive) {

@@ -87,8 +87,8 @@ impl Sdp<'_> {
             self.anchor_stream(index, anchor, anchoring);
         }
         for (index, end) in chats {
-            let place = self.media.get_mut(index).zip(anchoring.streams.get(index));
-            if let Some((media, StreamAnchor::Relay { rtp, .. })) = place {
+            let slot = self.media.get_mut(index).zip(anchoring.streams.get(index));
+            if let Some((media, StreamAnchor::Relay { rtp, .. })) = slot {
                 media.set_msrp(&end.moved_to(*rtp));
             }
         }

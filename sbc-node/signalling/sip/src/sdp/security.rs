@@ -73,7 +73,7 @@ pub struct Security {
     pub rtcp_fallback: bool,
     /// The name of the stream in `a=group`.
     pub mid: Option<Box<str>>,
-    /// The place of the stream in its BUNDLE group. The first one has the group's transport.
+    /// The position of the stream in its BUNDLE group. The first one has the group's transport.
     pub bundle_rank: Option<usize>,
     /// The ID of the RTP header extension for the MID.
     pub mid_extension: Option<u8>,

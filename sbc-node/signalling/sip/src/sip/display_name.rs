@@ -79,8 +79,8 @@ fn is_tidy(name: HeaderName, line: &str) -> bool {
 fn requoted(line: &str) -> Option<String> {
     let lower = line.to_ascii_lowercase();
     let uri_after = |marks: &[char]| {
-        let mut places = lower.match_indices(marks).map(|(at, _)| at + 1);
-        places.find(|at| {
+        let mut positions = lower.match_indices(marks).map(|(at, _)| at + 1);
+        positions.find(|at| {
             lower.get(*at..).is_some_and(|rest| SCHEMES.iter().any(|s| rest.starts_with(s)))
         })
     };

@@ -23,7 +23,7 @@ struct Cut {
     new: Range<usize>,
 }
 
-/// The edits of one message. Lines that are added at the same place appear in the order of the calls.
+/// The edits of one message. Lines that are added at the same position appear in the order of the calls.
 #[derive(Debug)]
 pub struct Edit<'a> {
     message: &'a Message,
@@ -39,7 +39,7 @@ impl<'a> Edit<'a> {
     /// Replaces the Request-URI of a request. `uri` must have no blanks.
     pub fn request_uri(&mut self, uri: &str) -> &mut Self {
         debug_assert!(self.message.is_request() && !uri.contains(' '));
-        self.replace(self.place(self.message.request_uri_str()), uri)
+        self.replace(self.range_of(self.message.request_uri_str()), uri)
     }
 
     /// Replaces the status line of a response.
@@ -63,7 +63,7 @@ impl<'a> Edit<'a> {
     /// Replaces the value of a header's first line, or appends the header.
     pub fn set(&mut self, name: HeaderName, value: impl WriteValue) -> &mut Self {
         match self.message.header(name) {
-            Some(old) => self.replace(self.place(old), value),
+            Some(old) => self.replace(self.range_of(old), value),
             None => self.append(name, value),
         }
     }
@@ -93,7 +93,7 @@ impl<'a> Edit<'a> {
             let mut values = List::new(message.header_at(index).map_or("", |header| header.value));
             count -= values.by_ref().take(count).count();
             match values.next() {
-                Some(kept) => self.remove(line.value as usize..self.place(kept).start),
+                Some(kept) => self.remove(line.value as usize..self.range_of(kept).start),
                 None => self.remove(self.line_start(index)..self.line_start(index + 1)),
             }
         }
@@ -106,7 +106,7 @@ impl<'a> Edit<'a> {
         let (Some(line), Ok(via)) = (message.header(HeaderName::Via), message.via()) else {
             return self;
         };
-        self.replace(self.place(line), TopVia { line, via, source })
+        self.replace(self.range_of(line), TopVia { line, via, source })
     }
 
     /// The edited message. It ends where its Content-Length says, and has that header, which streams need
@@ -161,8 +161,8 @@ impl<'a> Edit<'a> {
         begin
     }
 
-    /// The place of a slice of the message.
-    fn place(&self, part: &str) -> Range<usize> {
+    /// The position of a slice of the message.
+    fn range_of(&self, part: &str) -> Range<usize> {
         let start = part.as_ptr().addr().saturating_sub(self.message.as_bytes().as_ptr().addr());
         start..start + part.len()
     }

@@ -297,9 +297,9 @@ impl Message {
         self.0.index.lines().iter().map(|line| self.view(line))
     }
 
-    /// A header line by its place among all lines.
-    pub fn header_at(&self, place: usize) -> Option<Header<'_>> {
-        self.0.index.lines().get(place).map(|line| self.view(line))
+    /// A header line by its position among all lines.
+    pub fn header_at(&self, position: usize) -> Option<Header<'_>> {
+        self.0.index.lines().get(position).map(|line| self.view(line))
     }
 
     /// All lines of one header in order.

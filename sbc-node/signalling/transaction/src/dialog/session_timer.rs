@@ -37,7 +37,7 @@ pub struct SessionExpires {
 
 /// Our configuration of session timers on a leg.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct TimerSettings {
     /// Use a timer even if the peer does not ask for one.
     pub always: bool,
     pub expires_s: u32,
@@ -66,12 +66,12 @@ pub struct TooSmall {
 /// The Session-Expires of our 2xx to a request with or without one (RFC 4028 §9). `supported`: the
 /// peer lists `timer`.
 pub fn answer(
-    wish: Wish,
+    timer_settings: TimerSettings,
     supported: bool,
     asked: Option<SessionExpires>,
     peer_min_s: Option<u32>,
 ) -> Result<Option<SessionExpires>, TooSmall> {
-    let min_s = wish.min_s.max(MIN_SE_S);
+    let min_s = timer_settings.min_s.max(MIN_SE_S);
     let seconds = match asked {
         Some(asked) if asked.seconds < min_s => {
             // A UAC without timer support cannot act on a 422, so the interval is raised instead.
@@ -81,10 +81,12 @@ pub fn answer(
             min_s
         }
         // We may shorten the interval to our own value, but not below the peer's Min-SE.
-        Some(asked) => {
-            asked.seconds.min(wish.expires_s.max(min_s).max(peer_min_s.unwrap_or(MIN_SE_S)))
+        Some(asked) => asked
+            .seconds
+            .min(timer_settings.expires_s.max(min_s).max(peer_min_s.unwrap_or(MIN_SE_S))),
+        None if timer_settings.always => {
+            timer_settings.expires_s.max(min_s).max(peer_min_s.unwrap_or(MIN_SE_S))
         }
-        None if wish.always => wish.expires_s.max(min_s).max(peer_min_s.unwrap_or(MIN_SE_S)),
         None => return Ok(None),
     };
     let refresher = match (supported, asked.and_then(|a| a.refresher)) {
@@ -99,15 +101,19 @@ pub fn answer(
 impl SessionTimer {
     /// The timer on the side that sent the request, from the 2xx it received. Without
     /// Session-Expires in the 2xx the UAC may refresh on its own (RFC 4028 §7.2).
-    pub fn of_uac(wish: Wish, answered: Option<SessionExpires>, now: Instant) -> Option<Self> {
+    pub fn of_uac(
+        timer_settings: TimerSettings,
+        answered: Option<SessionExpires>,
+        now: Instant,
+    ) -> Option<Self> {
         match answered {
             Some(a) => Some(SessionTimer {
                 expires_s: a.seconds.max(MIN_SE_S),
                 we_refresh: a.refresher != Some(Refresher::Uas),
                 since: now,
             }),
-            None if wish.always => Some(SessionTimer {
-                expires_s: wish.expires_s.max(MIN_SE_S),
+            None if timer_settings.always => Some(SessionTimer {
+                expires_s: timer_settings.expires_s.max(MIN_SE_S),
                 we_refresh: true,
                 since: now,
             }),
@@ -142,7 +148,7 @@ impl SessionTimer {
 mod tests {
     use super::*;
 
-    const WISH: Wish = Wish { always: true, expires_s: 1800, min_s: 90 };
+    const SETTINGS: TimerSettings = TimerSettings { always: true, expires_s: 1800, min_s: 90 };
 
     fn se(seconds: u32, refresher: Option<Refresher>) -> Option<SessionExpires> {
         Some(SessionExpires { seconds, refresher })
@@ -150,35 +156,42 @@ mod tests {
 
     #[test]
     fn rfc4028_9_what_a_uas_answers() {
-        let quiet = Wish { always: false, ..WISH };
+        let quiet = TimerSettings { always: false, ..SETTINGS };
         let uac = Some(Refresher::Uac);
         let uas = Some(Refresher::Uas);
-        for (wish, supported, asked, min, want) in [
-            (WISH, true, se(1800, None), None, Ok(se(1800, uac))),
-            (WISH, true, se(1800, uas), None, Ok(se(1800, uas))),
-            (WISH, true, se(7200, uac), None, Ok(se(1800, uac))),
-            (WISH, true, se(7200, uac), Some(3600), Ok(se(3600, uac))),
-            (WISH, false, se(600, uac), None, Ok(se(600, uas))),
-            (WISH, false, None, None, Ok(se(1800, uas))),
-            (WISH, true, None, None, Ok(se(1800, uac))),
+        for (timer_settings, supported, asked, min, want) in [
+            (SETTINGS, true, se(1800, None), None, Ok(se(1800, uac))),
+            (SETTINGS, true, se(1800, uas), None, Ok(se(1800, uas))),
+            (SETTINGS, true, se(7200, uac), None, Ok(se(1800, uac))),
+            (SETTINGS, true, se(7200, uac), Some(3600), Ok(se(3600, uac))),
+            (SETTINGS, false, se(600, uac), None, Ok(se(600, uas))),
+            (SETTINGS, false, None, None, Ok(se(1800, uas))),
+            (SETTINGS, true, None, None, Ok(se(1800, uac))),
             (quiet, true, None, None, Ok(None)),
-            (WISH, true, se(60, None), None, Err(TooSmall { min_s: 90 })),
-            (WISH, false, se(60, None), None, Ok(se(90, uas))),
+            (SETTINGS, true, se(60, None), None, Err(TooSmall { min_s: 90 })),
+            (SETTINGS, false, se(60, None), None, Ok(se(90, uas))),
         ] {
-            assert_eq!(answer(wish, supported, asked, min), want, "{supported} {asked:?}");
+            assert_eq!(
+                answer(timer_settings, supported, asked, min),
+                want,
+                "{supported} {asked:?}"
+            );
         }
     }
 
     #[test]
     fn rfc4028_10_when_something_is_due() {
         let now = Instant::now();
-        let ours = SessionTimer::of_uac(WISH, None, now).unwrap();
+        let ours = SessionTimer::of_uac(SETTINGS, None, now).unwrap();
         assert!(ours.we_refresh);
         assert_eq!(ours.due(), now + Duration::from_secs(900));
-        let theirs = SessionTimer::of_uac(WISH, se(90, Some(Refresher::Uas)), now).unwrap();
+        let theirs = SessionTimer::of_uac(SETTINGS, se(90, Some(Refresher::Uas)), now).unwrap();
         assert_eq!(theirs.due(), now + Duration::from_secs(60));
         let theirs = SessionTimer::of_uas(se(1800, Some(Refresher::Uac)), now).unwrap();
         assert_eq!(theirs.due(), now + Duration::from_secs(1768));
-        assert_eq!(SessionTimer::of_uac(Wish { always: false, ..WISH }, None, now), None);
+        assert_eq!(
+            SessionTimer::of_uac(TimerSettings { always: false, ..SETTINGS }, None, now),
+            None
+        );
     }
 }

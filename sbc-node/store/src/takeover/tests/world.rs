@@ -20,7 +20,7 @@ use sbc_edge::transport::tcp::AddressLoss;
 
 use crate::replicated_call::{self, RecordError};
 use crate::takeover::{
-    DeviceOrder, DeviceReport, Host, Input, Link, Output, OwnVersion, Purpose, Settings, Takeover,
+    DeviceCommand, DeviceReport, Host, Input, Link, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
 /// The cluster's clock, which stands still.
@@ -432,7 +432,9 @@ impl Node {
                 return Some(Input::Gateway(gateway, self.reaches_gateway));
             }
             Output::EndProbe(_) | Output::ReadClaims(_) | Output::EndClaims(_) => {}
-            Output::Device(order) => return Some(Input::Device(self.change_device(now, order))),
+            Output::Device(command) => {
+                return Some(Input::Device(self.change_device(now, command)));
+            }
             Output::Propose(purpose, command) => {
                 self.proposals.push_back((now + self.latency, purpose, command));
             }
@@ -475,28 +477,28 @@ impl Node {
         None
     }
 
-    fn change_device(&mut self, now: Instant, order: DeviceOrder) -> DeviceReport {
+    fn change_device(&mut self, now: Instant, command: DeviceCommand) -> DeviceReport {
         let mut report = DeviceReport::default();
-        if let DeviceOrder::Take(placed) = &order {
+        if let DeviceCommand::Take(placed) = &command {
             self.left_over.retain(|address| *address != placed.address);
         }
-        match order {
-            DeviceOrder::Take(placed) if self.is_broken => {
+        match command {
+            DeviceCommand::Take(placed) if self.is_broken => {
                 self.devices.entry(placed.address).or_insert(now);
                 report.failing.push(placed.address);
             }
-            DeviceOrder::Release(placed) if self.is_broken => report.failing.push(placed.address),
-            DeviceOrder::Refresh if self.is_broken => report.failing.extend(self.devices.keys()),
-            DeviceOrder::Take(placed) => {
+            DeviceCommand::Release(placed) if self.is_broken => report.failing.push(placed.address),
+            DeviceCommand::Refresh if self.is_broken => report.failing.extend(self.devices.keys()),
+            DeviceCommand::Take(placed) => {
                 _ = self.devices.insert(placed.address, now + KERNEL_KEEPS)
             }
-            DeviceOrder::Release(placed) => _ = self.devices.remove(&placed.address),
-            DeviceOrder::Refresh => {
+            DeviceCommand::Release(placed) => _ = self.devices.remove(&placed.address),
+            DeviceCommand::Refresh => {
                 let taken = self.devices.iter_mut().filter(|(ip, _)| !self.left_over.contains(ip));
                 taken.for_each(|(_, end)| *end = now + KERNEL_KEEPS);
             }
-            DeviceOrder::Permit(until) => self.permit = Some(until),
-            DeviceOrder::Announce => self.announcements += 1,
+            DeviceCommand::Permit(until) => self.permit = Some(until),
+            DeviceCommand::Announce => self.announcements += 1,
         }
         report
     }

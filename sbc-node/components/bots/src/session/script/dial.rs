@@ -21,7 +21,8 @@ impl Session {
             self.note_minor_fault(&Fault::Ignored(name));
         }
         let timeout = Some(Duration::from_secs(timeout_s.into()));
-        let Ok(transfer) = Transfer { to, headers, timeout, briefing: None, is_bridge }.checked()
+        let Ok(transfer) =
+            Transfer { to, headers, timeout, consultation: None, is_bridge }.checked()
         else {
             return self.fail_script(script, &Fault::Bad("Dial"));
         };

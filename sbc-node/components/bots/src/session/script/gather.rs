@@ -7,7 +7,7 @@ use sbc_bot_types::Parameters;
 
 use super::{Script, Step};
 use crate::script::verb::{Gather, Verb};
-use crate::session::{ScriptOrder, Session};
+use crate::session::{ScriptCommand, Session};
 
 /// The `<Gather>` that the first verb belongs to.
 struct Current {
@@ -70,7 +70,7 @@ impl Session {
         let mut digits = match &mut script.step {
             Step::Gathering { digits, .. } => std::mem::take(digits),
             Step::Loading | Step::Playing { .. } | Step::Pausing { .. } => {
-                self.order_script(ScriptOrder::Abandon);
+                self.command_script(ScriptCommand::Abandon);
                 self.playout.discard();
                 self.voice.release();
                 (0..prompts_left).for_each(|_| script.next_verb());

@@ -18,7 +18,7 @@ use sbc_sip::sip::{Message, Method};
 use self::streams::Started;
 use super::dialling::Dialling;
 use super::report::milliseconds;
-use super::{CallState, CloseCode, Output, ScriptEvent, ScriptOrder, Session, invite};
+use super::{CallState, CloseCode, Output, ScriptCommand, ScriptEvent, Session, invite};
 use crate::protocol::Role;
 use crate::script::ledger::LIVE_FOR;
 use crate::script::row::{CallRow, Request, Status, StatusCallback, Update};
@@ -124,8 +124,8 @@ impl Session {
         true
     }
 
-    fn order_script(&mut self, order: ScriptOrder) {
-        self.out.push_back(Output::Script(Box::new(order)));
+    fn command_script(&mut self, command: ScriptCommand) {
+        self.out.push_back(Output::Script(Box::new(command)));
     }
 
     /// A request with the fields of the call.
@@ -137,7 +137,7 @@ impl Session {
 
     fn notify(&mut self, script: &Script, target: Target, fields: Parameters) {
         let request = self.request_to(script, target, fields);
-        self.order_script(ScriptOrder::Notify(request));
+        self.command_script(ScriptCommand::Notify(request));
     }
 
     fn create_script(&mut self, now: Instant) {
@@ -256,7 +256,7 @@ impl Session {
     pub(super) fn leave_script(&mut self) {
         if let Some(mut script) = self.script.take() {
             self.close_started(&mut script, CloseCode::Restart);
-            self.order_script(ScriptOrder::Leave);
+            self.command_script(ScriptCommand::Leave);
         }
     }
 
@@ -278,7 +278,7 @@ impl Session {
         if (script.has_changed || is_old) && self.role == Role::Party {
             script.has_changed = false;
             script.saved = Some(now);
-            self.order_script(ScriptOrder::Save(Box::new(script.row.clone())));
+            self.command_script(ScriptCommand::Save(Box::new(script.row.clone())));
         }
     }
 
@@ -314,7 +314,7 @@ impl Session {
         let now_ms = script.unix_ms(now);
         let request = script.row.enter(status, now_ms, &self.setup.settings, &self.setup.call);
         if let (Some(request), Role::Party) = (request, self.role) {
-            self.order_script(ScriptOrder::Notify(request));
+            self.command_script(ScriptCommand::Notify(request));
         }
     }
 
@@ -417,7 +417,7 @@ impl Session {
     /// Gives up the first verb.
     fn interrupt(&mut self, script: &mut Script) {
         self.report_stream_end(script, None);
-        self.order_script(ScriptOrder::Abandon);
+        self.command_script(ScriptCommand::Abandon);
         script.step = Step::Over;
     }
 }

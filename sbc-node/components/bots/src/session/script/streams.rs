@@ -11,7 +11,7 @@ use super::{Script, Step};
 use crate::protocol::{self, Messages, Names};
 use crate::script::fault::Fault;
 use crate::script::verb::{Stream, Verb};
-use crate::session::{CloseCode, LinkEvent, LinkOrder, Output, ScriptOrder, Session};
+use crate::session::{CloseCode, LinkCommand, LinkEvent, Output, ScriptCommand, Session};
 use crate::stats::count;
 
 /// Twilio's limit is four tracks.
@@ -37,8 +37,8 @@ impl Script {
             if let (Some(messages), true) =
                 (&mut started.messages, stream.tracks.indexes().contains(&track))
             {
-                let audio = LinkOrder::Audio(messages.media(track, frame.to_vec()));
-                out.push_back(Output::Script(Box::new(ScriptOrder::Link(started.id, audio))));
+                let audio = LinkCommand::Audio(messages.media(track, frame.to_vec()));
+                out.push_back(Output::Script(Box::new(ScriptCommand::Link(started.id, audio))));
             }
         }
     }
@@ -68,7 +68,7 @@ impl Session {
         self.connections += 1;
         let id = self.connections;
         let handshake = self.handshake(&stream.target.url, self.setup.settings.timeout);
-        self.order_script(ScriptOrder::Link(id, LinkOrder::Connect(handshake)));
+        self.command_script(ScriptCommand::Link(id, LinkCommand::Connect(handshake)));
         script.started.push(Started { id, is_resumed, messages: None });
         script.row.started.push(stream);
         script.has_changed = true;
@@ -103,8 +103,8 @@ impl Session {
         let attempt = started.is_resumed.then_some(1);
         let (messages, first) = self.first_messages(id, stream.tracks, &stream.parameters, attempt);
         started.messages = Some(messages);
-        for order in first {
-            self.order_script(ScriptOrder::Link(id, order));
+        for command in first {
+            self.command_script(ScriptCommand::Link(id, command));
         }
         self.report_stream(script, &script.row.started[index], id, "stream-started", None);
     }
@@ -122,9 +122,9 @@ impl Session {
         let names = Names::new(&self.setup.settings, &self.setup.call);
         let stop = messages.and_then(|mut messages| messages.stop(&names));
         if let (Some(stop), CloseCode::Normal) = (stop, code) {
-            self.order_script(ScriptOrder::Link(id, LinkOrder::Text(stop)));
+            self.command_script(ScriptCommand::Link(id, LinkCommand::Text(stop)));
         }
-        self.order_script(ScriptOrder::Link(id, LinkOrder::Close(code)));
+        self.command_script(ScriptCommand::Link(id, LinkCommand::Close(code)));
         if code != CloseCode::Restart {
             let event = if error.is_some() { "stream-error" } else { "stream-stopped" };
             self.report_stream(script, &stream, id, event, error);

@@ -9,9 +9,9 @@ use crate::protocol::Role;
 use crate::script::fault::Fault;
 use crate::script::row::Status;
 use crate::script::verb::{Target, Verb};
-use crate::session::placeholders::Place;
+use crate::session::placeholders::TextContext;
 use crate::session::stream::{StreamEnd, StreamPlan};
-use crate::session::{BotState, CallState, ScriptOrder, Session, voice};
+use crate::session::{BotState, CallState, ScriptCommand, Session, voice};
 use crate::stats::count;
 
 /// More documents in a row are a loop. One that has kept an answered call for [`DOCUMENT_MIN`] ends the row.
@@ -107,7 +107,7 @@ impl Session {
         };
         match verb {
             Verb::Bot => {
-                let url = self.fill_in(&self.setup.settings.url, Place::Url);
+                let url = self.fill_in(&self.setup.settings.url, TextContext::Url);
                 self.connect_stream(now, script, url, Parameters::new());
             }
             Verb::Connect(stream) => {
@@ -124,7 +124,7 @@ impl Session {
             }
             Verb::Play { clip, .. } => {
                 script.step = Step::Loading;
-                self.order_script(ScriptOrder::Load(clip));
+                self.command_script(ScriptCommand::Load(clip));
             }
             Verb::Keys(keys) => match voice::keys(&keys) {
                 Some(keys) => {
@@ -217,7 +217,7 @@ impl Session {
         fields.extend(headers.map(|(name, value)| (format!("SipHeader_{name}"), value.clone())));
         script.step = Step::Fetching;
         let request = self.request_to(script, target, fields);
-        self.order_script(ScriptOrder::Fetch(request));
+        self.command_script(ScriptCommand::Fetch(request));
     }
 
     pub(super) fn take_document(

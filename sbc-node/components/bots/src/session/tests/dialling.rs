@@ -34,7 +34,7 @@ fn calling_from(caller: &str, to: &str, (name, value): (&str, &str)) -> Result<W
 /// The call once the probe has reached the bot, and its INVITE.
 fn connected() -> (World, Message) {
     let mut w = calling("+4940777", ("X-Case", "17")).expect("a session");
-    assert!(w.sip.is_empty() && matches!(w.orders[..], [LinkOrder::Probe(_)]));
+    assert!(w.sip.is_empty() && matches!(w.commands[..], [LinkCommand::Probe(_)]));
     w.link(LinkEvent::Reached);
     let invite = w.sip.pop().expect("an INVITE");
     (w, invite)
@@ -62,7 +62,7 @@ fn the_bot_is_probed_first_and_is_connected_and_started_at_the_answer() {
     assert_eq!(invite.other("X-Case"), Some("17"));
     respond(&mut w, &invite, 183);
     w.frames(1_000);
-    assert_eq!((w.orders.len(), w.sip.len(), w.packets.len()), (1, 0, 0));
+    assert_eq!((w.commands.len(), w.sip.len(), w.packets.len()), (1, 0, 0));
     respond(&mut w, &invite, 200);
     respond(&mut w, &invite, 200);
     assert_ne!(branch(&w.sip[0]), branch(&invite));
@@ -96,7 +96,7 @@ fn a_bot_that_is_down_and_a_refusal_of_the_core_are_errors() {
     let [Err(why)] = &w.begun[..] else { panic!("one error") };
     assert_eq!(why.to_string(), "call c0ffee is refused with 404 Not Found");
     assert_eq!(branch(&w.sip[0]), branch(&invite));
-    assert_eq!(w.orders.last(), Some(&LinkOrder::Close(CloseCode::Normal)));
+    assert_eq!(w.commands.last(), Some(&LinkCommand::Close(CloseCode::Normal)));
     assert!(w.is_over() && w.events("stop").is_empty());
 }
 

@@ -26,7 +26,7 @@ fn any_end_of_the_connection_ends_the_call_after_the_audio_and_only_a_fault_is_a
         w.frames(65);
         assert_eq!(runs(&w.played())[0], (1, 8_000));
         assert_eq!(w.responds("BYE", 200).has(HeaderName::Reason), is_lost);
-        assert!(w.orders.iter().all(|order| matches!(order, LinkOrder::Close(_))));
+        assert!(w.commands.iter().all(|command| matches!(command, LinkCommand::Close(_))));
         let report = w.reports.last().expect("a report");
         assert_eq!((report.is_lost, report.close_code), (is_lost, Some(loss.close_code())));
     }
@@ -53,7 +53,7 @@ fn a_takeover_reconnects_without_the_key_and_gives_a_slow_bot_its_timeout() {
     assert_eq!(w.handshake().within, timeout);
     w.link(LinkEvent::Failed(ConnectError::Unreachable));
     w.frames(50);
-    assert_eq!(w.orders.len(), 2);
+    assert_eq!(w.commands.len(), 2);
     w.link(LinkEvent::Opened);
     assert_eq!(w.events("start")[0]["customParameters"]["resumed"], "true");
     w.link(LinkEvent::Lost(Loss::Broken));
@@ -69,7 +69,7 @@ fn any_message_is_a_sign_of_life() {
         w.frames(200);
         w.bot(&json!({ "event": "unknown" }));
     }
-    assert!(w.orders.iter().all(|order| *order == LinkOrder::Ping));
+    assert!(w.commands.iter().all(|command| *command == LinkCommand::Ping));
     w.frames(520);
     assert!(w.responds("BYE", 200).has(HeaderName::Reason));
 }

@@ -64,14 +64,14 @@ struct World {
     sip: Vec<Message>,
     packets: Vec<(Header, Vec<u8>)>,
     texts: Vec<Value>,
-    orders: Vec<LinkOrder>,
+    commands: Vec<LinkCommand>,
     binaries: Vec<Vec<u8>>,
     reports: Vec<BotReport>,
     begun: Vec<Result<(), NotCalled>>,
-    briefs: Vec<Brief>,
+    consultation_requests: Vec<ConsultationRequest>,
     notes: Vec<Note>,
     answers_pings: bool,
-    script: Vec<ScriptOrder>,
+    script: Vec<ScriptCommand>,
 }
 
 impl World {
@@ -81,7 +81,7 @@ impl World {
     }
 
     fn of(now: Instant, session: Session) -> World {
-        let (sip, packets, texts, orders, binaries, reports, begun) = Default::default();
+        let (sip, packets, texts, commands, binaries, reports, begun) = Default::default();
         let answers_pings = true;
         let mut world = World {
             session,
@@ -89,11 +89,11 @@ impl World {
             sip,
             packets,
             texts,
-            orders,
+            commands,
             binaries,
             reports,
             begun,
-            briefs: Vec::new(),
+            consultation_requests: Vec::new(),
             notes: Vec::new(),
             answers_pings,
             script: Vec::new(),
@@ -115,7 +115,7 @@ impl World {
     fn connected(mut self) -> World {
         self.accepts();
         self.core("ACK", 1, "");
-        (self.sip, self.texts, self.orders) = Default::default();
+        (self.sip, self.texts, self.commands) = Default::default();
         self
     }
 
@@ -126,8 +126,8 @@ impl World {
     }
 
     fn handshake(&self) -> &Handshake {
-        let Some(LinkOrder::Connect(handshake)) = self.orders.last() else {
-            panic!("no handshake: {:?}", self.orders);
+        let Some(LinkCommand::Connect(handshake)) = self.commands.last() else {
+            panic!("no handshake: {:?}", self.commands);
         };
         handshake
     }
@@ -152,22 +152,24 @@ impl World {
                     let (header, payload) = Header::split(&packet).expect("RTP");
                     self.packets.push((header, payload.to_vec()));
                 }
-                Output::Link(LinkOrder::Text(text) | LinkOrder::Audio(Data::Text(text))) => {
+                Output::Link(LinkCommand::Text(text) | LinkCommand::Audio(Data::Text(text))) => {
                     self.texts.push(serde_json::from_str(&text).expect("JSON"));
                 }
-                Output::Link(LinkOrder::Ping) if self.answers_pings => {
+                Output::Link(LinkCommand::Ping) if self.answers_pings => {
                     self.session.handle(self.now, Input::Link(LinkEvent::Pong));
                 }
-                Output::Link(LinkOrder::Audio(Data::Binary(frame))) => self.binaries.push(frame),
+                Output::Link(LinkCommand::Audio(Data::Binary(frame))) => self.binaries.push(frame),
                 Output::Report(tag, report) => {
                     assert_eq!(tag, "core");
                     self.reports.push(report);
                 }
-                Output::Brief(brief) => self.briefs.push(*brief),
+                Output::Consultation(consultation_request) => {
+                    self.consultation_requests.push(*consultation_request)
+                }
                 Output::Note(note) => self.notes.push(*note),
-                Output::Script(order) => self.script.push(*order),
+                Output::Script(command) => self.script.push(*command),
                 Output::Begun(result) => self.begun.push(result),
-                Output::Link(order) => self.orders.push(order),
+                Output::Link(command) => self.commands.push(command),
             }
         }
     }
@@ -269,8 +271,8 @@ fn the_answer_waits_for_the_bot_and_the_greeting_for_the_ack() {
     w.core("BYE", 2, "");
     assert_eq!(w.events("stop"), [&json!({ "accountSid": "assistant", "callSid": "c0ffee" })]);
     assert_eq!(
-        (w.statuses(), w.orders.pop()),
-        (vec![200], Some(LinkOrder::Close(CloseCode::Normal)))
+        (w.statuses(), w.commands.pop()),
+        (vec![200], Some(LinkCommand::Close(CloseCode::Normal)))
     );
     assert!(w.is_over());
 }
@@ -287,7 +289,7 @@ fn a_bot_that_refuses_is_a_503_with_its_cause_and_a_cancel_ends_the_attempt() {
     let mut w = World::ringing(None);
     w.core("CANCEL", 1, "");
     assert_eq!(w.statuses(), [100, 200, 487]);
-    assert_eq!(w.orders.last(), Some(&LinkOrder::Close(CloseCode::Normal)));
+    assert_eq!(w.commands.last(), Some(&LinkCommand::Close(CloseCode::Normal)));
 }
 
 #[test]
@@ -506,7 +508,7 @@ fn a_lost_bot_gets_the_call_again_but_not_its_marks() {
     w.marks("old");
     w.answers_pings = false;
     w.frames(500);
-    assert_eq!(w.orders[..2], [LinkOrder::Ping, LinkOrder::Close(CloseCode::Error)]);
+    assert_eq!(w.commands[..2], [LinkCommand::Ping, LinkCommand::Close(CloseCode::Error)]);
     assert_eq!(w.handshake().within, Duration::from_secs(3));
     w.link(LinkEvent::Opened);
     w.says(&[2; 8_000]);
@@ -526,7 +528,7 @@ fn after_three_attempts_the_caller_goes_to_on_loss_and_if_that_fails_the_call_en
     w.link(LinkEvent::Lost(Loss::Closed(1_011)));
     let mut attempts_ms = Vec::new();
     for frame in 0..=150 {
-        if let Some(LinkOrder::Connect(_)) = w.orders.pop() {
+        if let Some(LinkCommand::Connect(_)) = w.commands.pop() {
             attempts_ms.push(frame * 20);
             w.link(LinkEvent::Failed(ConnectError::Unreachable));
         }
@@ -552,7 +554,7 @@ fn a_bot_that_is_lost_again_and_again_is_given_up() {
         w.link(LinkEvent::Opened);
     }
     w.link(LinkEvent::Lost(Loss::TooLarge));
-    assert_eq!(w.orders.last(), Some(&LinkOrder::Close(CloseCode::TooLarge)));
+    assert_eq!(w.commands.last(), Some(&LinkCommand::Close(CloseCode::TooLarge)));
     w.frames(12);
     w.responds("BYE", 200);
 }
@@ -562,7 +564,7 @@ fn the_next_node_resumes_the_call_from_the_contact() {
     let mut old = World::ringing(None);
     old.accepts();
     old.handle(Input::Left);
-    assert_eq!(old.orders.last(), Some(&LinkOrder::Close(CloseCode::Restart)));
+    assert_eq!(old.commands.last(), Some(&LinkCommand::Close(CloseCode::Restart)));
     assert!(old.is_over() && old.events("stop").is_empty());
 
     let contact = old.sip[1].contact().expect("valid").expect("a Contact").uri_str;

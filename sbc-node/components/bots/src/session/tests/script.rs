@@ -74,8 +74,9 @@ impl World {
 
     /// Takes the open request for a document.
     fn fetch(&mut self) -> Option<Request> {
-        let mut all = self.script.extract_if(.., |order| matches!(order, ScriptOrder::Fetch(_)));
-        let ScriptOrder::Fetch(request) = all.next()? else { return None };
+        let mut all =
+            self.script.extract_if(.., |command| matches!(command, ScriptCommand::Fetch(_)));
+        let ScriptCommand::Fetch(request) = all.next()? else { return None };
         Some(request)
     }
 
@@ -86,7 +87,7 @@ impl World {
     }
 
     fn clip(&mut self, audio: Result<Vec<u8>, Fault>) {
-        let loads = self.script.extract_if(.., |order| matches!(order, ScriptOrder::Load(_)));
+        let loads = self.script.extract_if(.., |command| matches!(command, ScriptCommand::Load(_)));
         assert_eq!(loads.count(), 1);
         self.event(ScriptEvent::Loaded(audio));
     }
@@ -97,16 +98,16 @@ impl World {
 
     /// The values of a field in the callbacks that have it.
     fn callbacks(&self, field: &str) -> Vec<&str> {
-        let requests = self.script.iter().filter_map(|order| match order {
-            ScriptOrder::Notify(request) => Some(request),
+        let requests = self.script.iter().filter_map(|command| match command {
+            ScriptCommand::Notify(request) => Some(request),
             _ => None,
         });
         requests.filter_map(|request| request.fields.get(field).map(String::as_str)).collect()
     }
 
     fn row(&self) -> CallRow {
-        let mut rows = self.script.iter().filter_map(|order| match order {
-            ScriptOrder::Save(row) => Some(row),
+        let mut rows = self.script.iter().filter_map(|command| match command {
+            ScriptCommand::Save(row) => Some(row),
             _ => None,
         });
         (**rows.next_back().expect("a row")).clone()
@@ -114,10 +115,11 @@ impl World {
 
     /// The messages to the streams of `<Start>`.
     fn listened(&self) -> Vec<Value> {
-        let texts = self.script.iter().filter_map(|order| match order {
-            ScriptOrder::Link(_, LinkOrder::Text(text) | LinkOrder::Audio(Data::Text(text))) => {
-                Some(text)
-            }
+        let texts = self.script.iter().filter_map(|command| match command {
+            ScriptCommand::Link(
+                _,
+                LinkCommand::Text(text) | LinkCommand::Audio(Data::Text(text)),
+            ) => Some(text),
             _ => None,
         });
         texts.map(|text| serde_json::from_str(text).expect("JSON")).collect()
@@ -175,7 +177,7 @@ fn the_verbs_run_in_turn_and_the_call_ends_after_the_last() {
     w.acknowledged();
     w.frames(60);
     assert_eq!(w.played().iter().filter(|sample| **sample == 1).count(), 3_200);
-    assert!(w.orders.is_empty());
+    assert!(w.commands.is_empty());
     w.frames(30);
     assert_eq!(w.handshake().url, "wss://bot.example/ws");
     w.link(LinkEvent::Opened);
@@ -235,8 +237,8 @@ fn a_stream_that_fails_before_the_answer_is_skipped_if_the_document_has_an_alter
 fn the_action_of_connect_learns_that_the_caller_has_hung_up() {
     let mut w = with(&CONNECT.replace("<Connect>", "<Connect action='/done'>")).connected();
     w.core("BYE", 2, "");
-    let urls = w.script.iter().filter_map(|order| match order {
-        ScriptOrder::Notify(request) => Some(&*request.target.url),
+    let urls = w.script.iter().filter_map(|command| match command {
+        ScriptCommand::Notify(request) => Some(&*request.target.url),
         _ => None,
     });
     assert_eq!(Vec::from_iter(urls), ["https://bot.example/done", "https://bot.example/end"]);
@@ -315,10 +317,13 @@ fn a_dial_reaches_a_uri_with_its_port_its_parameters_and_its_headers() {
         w.document(&format!("{start}<Dial><Sip>{uri}?X-From=+1</Sip></Dial>"));
         w.acknowledged();
         w.event(ScriptEvent::Link(1, LinkEvent::Opened));
-        if let Some(brief) = w.briefs.pop() {
+        if let Some(consultation_request) = w.consultation_requests.pop() {
             let setup = scripted(None, None);
             let new = new_call(&setup);
-            w = World::of(w.now, Session::briefing(w.now, setup, &new, &brief).unwrap());
+            w = World::of(
+                w.now,
+                Session::consultation(w.now, setup, &new, &consultation_request).unwrap(),
+            );
         }
         let request = w.sip.pop().expect("a REFER or an INVITE");
         let target = request.header(HeaderName::ReferTo).unwrap_or(request.request_uri_str());
@@ -384,10 +389,13 @@ fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_go
     let mut first = with(&format!("{START}{dial}"));
     first.acknowledged();
     first.event(ScriptEvent::Link(1, LinkEvent::Opened));
-    let (brief, setup) = (first.briefs.pop().expect("a second call"), scripted(None, None));
+    let (consultation_request, setup) =
+        (first.consultation_requests.pop().expect("a second call"), scripted(None, None));
     let new = new_call(&setup);
-    let mut second =
-        World::of(first.now, Session::briefing(first.now, setup, &new, &brief).unwrap());
+    let mut second = World::of(
+        first.now,
+        Session::consultation(first.now, setup, &new, &consultation_request).unwrap(),
+    );
     let invite = second.sip.pop().expect("an INVITE");
     second.callee(&invite, 200);
     let check = |caller: &mut World, callee: &mut World| {
@@ -398,7 +406,11 @@ fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_go
             let last = messages.iter().rfind(|it| it["media"]["track"] == track).expect("audio");
             assert_eq!(last["media"]["payload"], BASE64.encode(&[sample; 160]));
         }
-        assert!(callee.orders.is_empty() && caller.briefs.is_empty() && caller.sip.is_empty());
+        assert!(
+            callee.commands.is_empty()
+                && caller.consultation_requests.is_empty()
+                && caller.sip.is_empty()
+        );
     };
     check(&mut first, &mut second);
     second.frames(100);
@@ -423,9 +435,9 @@ fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_go
 
     let mut alone = World::next_node(Some(first.row()));
     alone.frames(249);
-    assert!(alone.briefs.is_empty());
+    assert!(alone.consultation_requests.is_empty());
     alone.frames(1);
-    assert_eq!(alone.briefs.len(), 1);
+    assert_eq!(alone.consultation_requests.len(), 1);
 }
 
 #[test]
@@ -472,7 +484,7 @@ fn an_outgoing_call_asks_for_its_script_at_the_answer_and_reports_each_status() 
     for status in [100, 180, 183] {
         w.callee(&invite, status);
     }
-    assert!(w.fetch().is_none() && w.orders.is_empty());
+    assert!(w.fetch().is_none() && w.commands.is_empty());
     w.callee(&invite, 200);
     let asked = w.fetch().expect("a request");
     assert_eq!(asked.fields["Direction"], "outbound-api");
@@ -511,7 +523,7 @@ fn a_listener_gets_the_first_stream_of_its_webhook_and_has_no_row() {
     w.core("ACK", 1, "");
     w.core("BYE", 2, "");
     assert_eq!(w.statuses(), [100, 200, 200]);
-    assert!(w.script.iter().all(|order| *order == ScriptOrder::Abandon), "{:?}", w.script);
+    assert!(w.script.iter().all(|command| *command == ScriptCommand::Abandon), "{:?}", w.script);
 }
 
 #[test]
@@ -606,8 +618,8 @@ fn the_next_node_goes_on_with_the_verb_that_was_under_way() {
     w.link(LinkEvent::HungUp);
     w.frames(1);
 
-    assert_eq!(next(&w).briefs.len(), 1);
-    let failure = w.briefs.pop().expect("a second call").failure(404);
+    assert_eq!(next(&w).consultation_requests.len(), 1);
+    let failure = w.consultation_requests.pop().expect("a second call").failure(404);
     w.handle(Input::Note(Box::new(failure)));
     let mut asking = next(&w);
     assert_eq!(asking.document("").fields["CallStatus"], "in-progress");
@@ -624,7 +636,10 @@ fn after_a_transfer_the_row_and_a_second_call_have_the_new_id_and_the_bot_the_fi
     w.handle(Input::InCall("beef".to_owned()));
     assert_eq!(w.row().moved_to.as_deref(), Some("beef"));
     w.bot(&json!({ "event": "transfer", "to": "100", "briefing": {} }));
-    assert_eq!([&*w.briefs[0].call, &*w.briefs[0].call_sid], ["beef", "c0ffee"]);
+    assert_eq!(
+        [&*w.consultation_requests[0].call, &*w.consultation_requests[0].call_sid],
+        ["beef", "c0ffee"]
+    );
 }
 
 #[test]
@@ -639,7 +654,10 @@ fn a_call_that_waits_for_the_verdict_about_a_machine_goes_on_without_it_on_the_n
 fn a_call_that_leaves_reports_no_end_and_one_without_a_row_begins_again() {
     let mut w = with(CONNECT).connected();
     w.handle(Input::Left);
-    assert_eq!((w.script.last(), w.callbacks("CallStatus").len()), (Some(&ScriptOrder::Leave), 0));
+    assert_eq!(
+        (w.script.last(), w.callbacks("CallStatus").len()),
+        (Some(&ScriptCommand::Leave), 0)
+    );
     let asked = World::next_node(None).document(CONNECT);
     assert_eq!(asked.target.url, "https://bot.example/twiml");
 }

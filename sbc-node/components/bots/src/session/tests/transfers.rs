@@ -37,9 +37,9 @@ impl World {
     }
 }
 
-fn ringing_transfer(order: &Value, status: u16) -> World {
+fn ringing_transfer(command: &Value, status: u16) -> World {
     let mut w = World::up(None);
-    w.bot(order);
+    w.bot(command);
     w.refers_to(202);
     assert_eq!(w.audible(10), 0);
     w.notified(status);
@@ -49,15 +49,15 @@ fn ringing_transfer(order: &Value, status: u16) -> World {
 
 #[test]
 fn the_caller_hears_ringback_unless_the_bot_talks_or_the_core_plays_one() {
-    let order = json!({ "event": "transfer", "to": "100" });
-    let mut w = ringing_transfer(&order, 180);
+    let command = json!({ "event": "transfer", "to": "100" });
+    let mut w = ringing_transfer(&command, 180);
     assert_eq!(w.audible(10), 10);
     w.says(&[1; 1_600]);
     w.frames(30);
     assert!(runs(&w.played()).contains(&(1, 1_600)));
     w.notified(486);
     assert_eq!(w.audible(300), 0);
-    assert_eq!(ringing_transfer(&order, 183).audible(300), 0);
+    assert_eq!(ringing_transfer(&command, 183).audible(300), 0);
 }
 
 #[test]
@@ -78,8 +78,9 @@ fn a_transfer_that_rings_ends_at_its_time_limit_or_when_the_bot_cancels() {
 
 #[test]
 fn a_cancellation_that_comes_too_late_fails_nothing_and_one_that_comes_early_sends_nothing() {
-    let (order, cancel) = (json!({ "event": "transfer", "to": "1" }), json!({ "event": "cancel" }));
-    let mut w = ringing_transfer(&order, 180);
+    let (command, cancel) =
+        (json!({ "event": "transfer", "to": "1" }), json!({ "event": "cancel" }));
+    let mut w = ringing_transfer(&command, 180);
     w.bot(&cancel);
     w.frames(1);
     w.refers_to(403);
@@ -88,7 +89,7 @@ fn a_cancellation_that_comes_too_late_fails_nothing_and_one_that_comes_early_sen
 
     let mut w = World::up(None);
     w.says(&[1; 1_600]);
-    w.bot(&order);
+    w.bot(&command);
     w.bot(&cancel);
     w.frames(100);
     assert_eq!((w.values("transfer", "status"), w.sip.len()), (json!([487]), 0));
@@ -129,11 +130,11 @@ fn a_transfer_with_a_wrong_field_gets_400() {
         ("briefing", large),
         ("to", Value::Null),
     ] {
-        let (mut w, mut order) = (World::up(None), json!({ "event": "transfer", "to": "1" }));
-        order[key] = value;
-        w.bot(&order);
-        assert_eq!(w.values("transfer", "status"), json!([400]), "{order}");
-        assert!(w.sip.is_empty() && w.briefs.is_empty());
+        let (mut w, mut command) = (World::up(None), json!({ "event": "transfer", "to": "1" }));
+        command[key] = value;
+        w.bot(&command);
+        assert_eq!(w.values("transfer", "status"), json!([400]), "{command}");
+        assert!(w.sip.is_empty() && w.consultation_requests.is_empty());
     }
 }
 
@@ -155,11 +156,13 @@ impl Warm {
         caller.bot(&json!({
             "event": "transfer", "to": "100@b.example", "briefing": { "summary": "Invoice 17" },
         }));
-        let (brief, setup) = (caller.briefs.pop().expect("a briefing"), setup(Some("999")));
+        let (consultation_request, setup) =
+            (caller.consultation_requests.pop().expect("a briefing"), setup(Some("999")));
         let path = Path { shard: 0, interface: InterfaceId(1), peer: setup.settings.peer };
         let sbc = ([127, 0, 0, 9], 5_060).into();
         let new = NewCall { path, sbc, call_id: "d".to_owned(), id: "beef".to_owned() };
-        let session = Session::briefing(caller.now, setup, &new, &brief).expect("a session");
+        let session = Session::consultation(caller.now, setup, &new, &consultation_request)
+            .expect("a session");
         let mut person = World::of(caller.now, session);
         let invite = person.sip.pop().expect("an INVITE");
         respond(&mut person, &invite, 180);
@@ -292,7 +295,7 @@ fn a_person_who_is_busy_or_does_not_answer_in_30_s_is_given_up() {
 }
 
 #[test]
-fn a_briefing_ends_with_a_caller_that_hangs_up_and_with_a_cancellation() {
+fn a_consultation_ends_with_a_caller_that_hangs_up_and_with_a_cancellation() {
     let ways: [fn(&mut World); 2] =
         [|caller| caller.core("BYE", 2, ""), |caller| caller.bot(&json!({ "event": "cancel" }))];
     for leave in ways {
@@ -315,7 +318,7 @@ fn a_briefing_ends_with_a_caller_that_hangs_up_and_with_a_cancellation() {
 }
 
 #[test]
-fn music_and_briefing_go_on_after_one_takeover_and_after_the_next() {
+fn music_and_consultation_go_on_after_one_takeover_and_after_the_next() {
     let mut warm = Warm::talking();
     for _ in 0..2 {
         let [mut caller, mut person] = warm.first.each_ref().map(World::taken_over);
@@ -337,7 +340,7 @@ fn music_and_briefing_go_on_after_one_takeover_and_after_the_next() {
 }
 
 #[test]
-fn a_caller_whose_briefing_has_left_the_node_returns_to_the_bot() {
+fn a_caller_whose_consultation_has_left_the_node_returns_to_the_bot() {
     let mut warm = Warm::talking();
     warm.person.handle(Input::Left);
     warm.frames(200);

@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use sbc_store::table::RowNews;
+use sbc_store::table::RowUpdates;
 
 use super::*;
 use books::{Account, Report, Server, Trouble};
@@ -80,7 +80,7 @@ struct Node {
     /// Counts its starts. A process gets nothing that was meant for an earlier one.
     life: u32,
     inputs: Vec<Input>,
-    news: RowNews,
+    updates: RowUpdates,
     /// The fault, its start and its end.
     fault: Option<(Fault, u64, u64)>,
     /// The calls that other nodes have taken from it, of which it learns at its cure.
@@ -209,7 +209,7 @@ impl World {
             charger: Charger::new(node as u64, self.clock(wall_error_ms)),
             life,
             inputs: vec![Input::Configure(Some(self.config.clone()))],
-            news: RowNews { changes: rows.collect(), are_all: true, written: Vec::new() },
+            updates: RowUpdates { changes: rows.collect(), are_all: true, written: Vec::new() },
             fault: None,
             taken: Vec::new(),
             wall_error_ms,
@@ -281,21 +281,21 @@ impl World {
             Event::Apply(write, writer, is_awaited) => {
                 let (name, former) = (write.name.clone(), write.terms.clone());
                 self.log.write(0, write);
-                let RowNews { changes, written, .. } = self.log.news(0);
+                let RowUpdates { changes, written, .. } = self.log.updates(0);
                 self.print(writer.0, format_args!("the log has changed {changes:?}"));
                 if !changes.is_empty()
                     && let Some(last) = self.writers.insert(name, writer).filter(|it| *it != writer)
                 {
                     self.note_claim(last.0, &former);
                 }
-                self.nodes.iter_mut().for_each(|node| node.news.changes.extend(changes.clone()));
+                self.nodes.iter_mut().for_each(|node| node.updates.changes.extend(changes.clone()));
                 if let Some(node) = self.process(writer).filter(|_| is_awaited) {
-                    node.news.written.extend(written);
+                    node.updates.written.extend(written);
                 }
             }
             Event::TimeOut(name, writer) => {
                 if let Some(node) = self.process(writer) {
-                    node.news.written.push((name, false));
+                    node.updates.written.push((name, false));
                 }
             }
             Event::Serve(report) => self.serve(report),
@@ -468,11 +468,11 @@ impl World {
             self.is_away(node, LEASE_MS) || self.now_ms < self.nodes[node].lease_from_ms;
         let is_cut = self.has(node, &[Cut]);
         let are_open = self.servers.each_ref().map(|server| server.is_open(self.now_ms));
-        let Node { charger, inputs, news, peers: known, .. } = &mut self.nodes[node];
+        let Node { charger, inputs, updates, peers: known, .. } = &mut self.nodes[node];
         if known.replace(are_open) != Some(are_open) {
             inputs.insert(0, peers(are_open));
         }
-        let rows = (!is_cut).then(|| Input::Rows(std::mem::take(news)));
+        let rows = (!is_cut).then(|| Input::Rows(std::mem::take(updates)));
         charger.handle(clock, &self.view, rows.into_iter().chain(inputs.drain(..)));
         while let Some(output) = self.nodes[node].charger.poll() {
             self.carry_out(node, output);

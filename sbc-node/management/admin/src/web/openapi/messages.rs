@@ -52,11 +52,11 @@ struct Field {
 #[derive(Message)]
 struct Source {
     #[prost(message, repeated, tag = "1")]
-    places: Vec<Place>,
+    locations: Vec<SourceLocation>,
 }
 
 #[derive(Message)]
-struct Place {
+struct SourceLocation {
     #[prost(uint32, repeated, tag = "1")]
     path: Vec<u32>,
     #[prost(string, tag = "3")]
@@ -130,7 +130,7 @@ fn of_field(message: &Descriptor, field: &Field, open: &mut Vec<String>) -> Valu
 }
 
 fn comment(file: &File, path: &[u32]) -> Option<String> {
-    let place = file.source.as_ref()?.places.iter().find(|place| place.path == path)?;
-    let words = place.leading.split_whitespace().chain(place.trailing.split_whitespace());
+    let location = file.source.as_ref()?.locations.iter().find(|location| location.path == path)?;
+    let words = location.leading.split_whitespace().chain(location.trailing.split_whitespace());
     Some(words.collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
 }

@@ -108,10 +108,11 @@ mod tests {
         let document = document();
         let text = document.to_string();
         let references = text.split("\"$ref\":\"#").skip(1);
-        let places: BTreeSet<&str> = references.filter_map(|rest| rest.split('"').next()).collect();
-        assert!(places.len() > 30);
-        for place in places {
-            assert!(document.pointer(place).is_some(), "{place}");
+        let locations: BTreeSet<&str> =
+            references.filter_map(|rest| rest.split('"').next()).collect();
+        assert!(locations.len() > 30);
+        for location in locations {
+            assert!(document.pointer(location).is_some(), "{location}");
         }
     }
 }

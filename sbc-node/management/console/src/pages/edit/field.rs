@@ -313,8 +313,8 @@ fn mention(field: &Field, typed: &Values, message: &str) -> Option<Mention> {
 /// Whether `word` stands in the text, and is not a part of a longer word or address.
 fn has_word(text: &str, word: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || "-+_.".contains(c);
-    let mut places = text.match_indices(word).filter(|_| !word.is_empty());
-    places.any(|(at, _)| {
+    let mut positions = text.match_indices(word).filter(|_| !word.is_empty());
+    positions.any(|(at, _)| {
         let (before, rest) = text.split_at(at);
         let after = rest.strip_prefix(word).unwrap_or_default();
         !before.ends_with(is_part) && !after.starts_with(is_part)

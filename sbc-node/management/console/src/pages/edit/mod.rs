@@ -35,13 +35,13 @@ use tonic::{Code, Status};
 use super::refusal::{explanation, http_status};
 use super::routing;
 use crate::ask::{Ask, rpc};
+use crate::context::{Audience, Frame, RequestContext, SharedContext, back_to};
 use crate::role::Role;
 use crate::secret::{self, SessionKey};
 use crate::show::inline::{Inline, link, prose};
 use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Audience, Frame, Visit, Visitor, back_to};
 use field::{Control, Field, Input, Kind, NAME, PASSWORD, Values};
 use keys::Keys;
 use review::{Confirmation, Consent, Review};
@@ -160,20 +160,23 @@ struct Page {
 }
 
 impl Page {
-    fn new<S: Subject>(visit: &Visit, values: &Values, seen: String) -> Page {
+    fn new<S: Subject>(context: &RequestContext, values: &Values, seen: String) -> Page {
         let subject = format!("{} {}", S::NOUN, values.get(NAME));
         let title = match seen.is_empty() {
             true => add_words::<S>(),
             false => format!("Change {subject}"),
         };
         Page {
-            frame: visit.frame(S::LIST, title).still(),
+            frame: context.frame(S::LIST, title).still(),
             path: S::PATH,
             list: S::LIST,
             note: None,
             review: None,
             sealed_password: None,
-            inputs: fields::<S>(&visit.ask).iter().map(|field| Input::new(field, values)).collect(),
+            inputs: fields::<S>(&context.ask)
+                .iter()
+                .map(|field| Input::new(field, values))
+                .collect(),
             seen,
             subject,
         }
@@ -225,7 +228,7 @@ impl Page {
     }
 }
 
-impl Visit {
+impl RequestContext {
     /// The address of the form of a thing; empty for a person who may not change it.
     pub(super) fn form_of<S: Subject>(&self, name: &str) -> String {
         match self.is_in(audience::<S>()) {
@@ -251,36 +254,42 @@ impl Visit {
 }
 
 /// Shows the form of the thing that `name` names, or an empty one.
-pub(crate) async fn show<S: Subject>(visit: Visitor, Query(query): Query<Values>) -> Response {
+pub(crate) async fn show<S: Subject>(
+    context: SharedContext,
+    Query(query): Query<Values>,
+) -> Response {
     let page = match query.get(NAME) {
-        "" => S::defaults(&visit.ask).await.map(|mut values| {
+        "" => S::defaults(&context.ask).await.map(|mut values| {
             query.filled().for_each(|(field, value)| values.set(field, value));
-            Page::new::<S>(&visit, &values, String::new())
+            Page::new::<S>(&context, &values, String::new())
         }),
         name => {
-            let stored = S::read(&visit.ask, name).await;
-            stored.map(|stored| Page::new::<S>(&visit, &stored.values, stored.hash()))
+            let stored = S::read(&context.ask, name).await;
+            stored.map(|stored| Page::new::<S>(&context, &stored.values, stored.hash()))
         }
     };
     match page {
-        Ok(page) => respond(StatusCode::OK, &page.with_choices(&visit.ask).await),
+        Ok(page) => respond(StatusCode::OK, &page.with_choices(&context.ask).await),
         Err(status) => {
             let title = format!("No form for this {}", S::NOUN);
-            visit.problem(http_status(&status), &title, explanation(&status))
+            context.problem(http_status(&status), &title, explanation(&status))
         }
     }
 }
 
-pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(mut typed): Form<Values>) -> Response {
-    let result = match review::restore_password(&mut typed, &visit.session_key) {
-        Ok(()) => change::<S>(&visit.ask, &typed).await,
+pub(crate) async fn submit<S: Subject>(
+    context: SharedContext,
+    Form(mut typed): Form<Values>,
+) -> Response {
+    let result = match review::restore_password(&mut typed, &context.session_key) {
+        Ok(()) => change::<S>(&context.ask, &typed).await,
         Err(refusal) => Err(refusal),
     };
     match result {
         Ok(notes) => changed::<S>(&typed, &notes),
         Err(refusal) => {
-            let (status, page) = unchanged::<S>(&visit, &typed, refusal);
-            respond(status, &page.with_choices(&visit.ask).await)
+            let (status, page) = unchanged::<S>(&context, &typed, refusal);
+            respond(status, &page.with_choices(&context.ask).await)
         }
     }
 }
@@ -299,14 +308,18 @@ fn changed<S: Subject>(typed: &Values, notes: &[String]) -> Response {
 }
 
 /// The form as it was typed, with its plan or with the reason why it was not saved.
-fn unchanged<S: Subject>(visit: &Visit, typed: &Values, refusal: Refusal) -> (StatusCode, Page) {
+fn unchanged<S: Subject>(
+    context: &RequestContext,
+    typed: &Values,
+    refusal: Refusal,
+) -> (StatusCode, Page) {
     let seen = match &refusal {
         Refusal::Stale(stored) => stored.as_deref().map(Original::hash).unwrap_or_default(),
         Refusal::Field(..) | Refusal::Node(_) | Refusal::Unconfirmed(_) => {
             typed.get("seen").to_owned()
         }
     };
-    let mut page = Page::new::<S>(visit, typed, seen);
+    let mut page = Page::new::<S>(context, typed, seen);
     let status = match refusal {
         Refusal::Field(field, message) => {
             page.refuse(Some(field), &message);
@@ -320,12 +333,12 @@ fn unchanged<S: Subject>(visit: &Visit, typed: &Values, refusal: Refusal) -> (St
         }
         Refusal::Node(status) => {
             let message = status.message();
-            let field = field::blame(S::NOUN, fields::<S>(&visit.ask), typed, message);
+            let field = field::blame(S::NOUN, fields::<S>(&context.ask), typed, message);
             page.refuse(field.filter(|_| !review::is_removal(typed)), message);
             http_status(&status)
         }
         Refusal::Unconfirmed(review) => {
-            page.show_plan(review, typed.exact(PASSWORD), &visit.session_key);
+            page.show_plan(review, typed.exact(PASSWORD), &context.session_key);
             StatusCode::OK
         }
         Refusal::Stale(Some(stored)) => {

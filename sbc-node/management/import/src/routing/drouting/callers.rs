@@ -55,17 +55,17 @@ pub(super) fn convert(
     }
     for ((_, domain, group), names) in users {
         let set = import.plan.route_set(SET);
-        let wish = format!("dr-groups-{group}");
+        let preferred_name = format!("dr-groups-{group}");
         for names in names.chunks(NAMES_MAX) {
             let callers = Keys::new()
                 .with("from-regex", format!("^(?:{})$", names.join("|")))
                 .with_list("from-domain", domain.as_deref());
             for route in routes.get(&group).into_iter().flatten() {
-                import.plan.route(set, &wish, callers.clone().and(route.clone()));
+                import.plan.route(set, &preferred_name, callers.clone().and(route.clone()));
             }
             // The default group is for other callers, not for other numbers of these.
             if default_group.is_some() {
-                import.plan.route(set, &wish, callers.with("reject", 404));
+                import.plan.route(set, &preferred_name, callers.with("reject", 404));
             }
         }
     }

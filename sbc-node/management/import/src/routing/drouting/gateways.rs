@@ -290,12 +290,12 @@ fn trunk(
     let probe_mode: u32 = row.number("probe_mode")?.unwrap_or(0);
     let kind: u32 = row.number("type")?.unwrap_or(0);
     let id = row.text("gwid");
-    let wish = if is_numbered { format!("dr-gw-{id}") } else { id.to_owned() };
+    let preferred_name = if is_numbered { format!("dr-gw-{id}") } else { id.to_owned() };
     let origin = match server {
         Server::Kamailio => Origin::of(&uri.peer),
         Server::OpenSips => Origin::with_default_port(&uri.peer),
     };
-    let trunk = plan.trunk(&wish, uri.peer, keys);
+    let trunk = plan.trunk(&preferred_name, uri.peer, keys);
     trunk.probe |= probe_mode != 0 || state == 2;
     let name = trunk.name.clone();
     let party = Party::Gateway { trunk: name.clone() };

@@ -13,7 +13,7 @@ use super::gateways::{Gateways, Parts};
 use super::rules::Rules;
 use crate::import::Import;
 use crate::plan::{Keys, Plan};
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::routing::prefix_file::{PrefixFile, REJECT};
 
 /// A common plan with fewer rules is repeated, which is easier to read.
@@ -55,15 +55,15 @@ pub(super) fn write(
         routes.insert(*group, written[audiences.as_slice()].clone());
     }
     for (rule, _) in rules.all.iter().zip(layout.is_reached).filter(|(_, reached)| !reached) {
-        let place = Place { table: "dr_rules", id: rule.id.to_string() };
+        let location = RowLocation { table: "dr_rules", id: rule.id.to_string() };
         let reason = "another rule for this prefix always comes first";
-        import.report.skip(&place, "prefix", &rule.prefix, reason);
+        import.report.skip(&location, "prefix", &rule.prefix, reason);
     }
     for (rule, _) in rules.all.iter().zip(layout.lacks_group).filter(|(_, lacks)| *lacks) {
-        let place = Place { table: "dr_rules", id: rule.id.to_string() };
+        let location = RowLocation { table: "dr_rules", id: rule.id.to_string() };
         let reason =
             "too many different parts: if one gateway fails, the others of its part follow";
-        import.report.note(&place, "gwlist", &rule.gateways, reason);
+        import.report.note(&location, "gwlist", &rule.gateways, reason);
     }
     Ok(routes)
 }
@@ -84,10 +84,10 @@ struct Layout<'r> {
 impl<'r> Layout<'r> {
     /// Writes the files of a group, and returns its routes.
     fn group(&mut self, plan: &mut Plan, group: u32, audiences: &[usize]) -> io::Result<Vec<Keys>> {
-        let wish = format!("dr-{group}");
+        let preferred_name = format!("dr-{group}");
         let Some((common, mut own)) = self.exceptions(audiences) else {
             let all = self.rules_of(audiences.iter());
-            return Ok(self.file(plan, &wish, &all)?.into_iter().collect());
+            return Ok(self.file(plan, &preferred_name, &all)?.into_iter().collect());
         };
         // Rules without a prefix would take the calls of the files after theirs.
         let defaults: Vec<usize> =
@@ -98,8 +98,8 @@ impl<'r> Layout<'r> {
             let route = self.file(plan, "dr-common", &rules)?;
             self.common.insert(common, route);
         }
-        let first = self.file(plan, &wish, &own)?;
-        let last = self.file(plan, &format!("{wish}-default"), &defaults)?;
+        let first = self.file(plan, &preferred_name, &own)?;
+        let last = self.file(plan, &format!("{preferred_name}-default"), &defaults)?;
         Ok([first, self.common[&common].clone(), last].into_iter().flatten().collect())
     }
 
@@ -139,8 +139,13 @@ impl<'r> Layout<'r> {
         &self.rules.all[rule].prefix
     }
 
-    fn file(&mut self, plan: &mut Plan, wish: &str, rules: &[usize]) -> io::Result<Option<Keys>> {
-        let mut file = PrefixFile::new(wish, ["if-days", "if-hours"]);
+    fn file(
+        &mut self,
+        plan: &mut Plan,
+        preferred_name: &str,
+        rules: &[usize],
+    ) -> io::Result<Option<Keys>> {
+        let mut file = PrefixFile::new(preferred_name, ["if-days", "if-hours"]);
         // The last prefix with a row that takes all of its calls.
         let mut settled = None;
         for &index in rules {

@@ -12,7 +12,7 @@ use self::gateways::Gateways;
 use self::rules::Rules;
 use super::{Options, local};
 use crate::import::Import;
-use crate::report::Place;
+use crate::report::RowLocation;
 use crate::row::Skip;
 
 pub(super) fn convert(
@@ -25,8 +25,8 @@ pub(super) fn convert(
     let routes = layout::write(import, &rules, &gateways, options.dr_fallback)?;
     for at in local::hidden(&import.plan, &rules.all, |rule| &rule.prefix) {
         let rule = &rules.all[at];
-        let place = Place { table: "dr_rules", id: rule.id.to_string() };
-        import.report.note(&place, "prefix", &rule.prefix, local::HIDDEN);
+        let location = RowLocation { table: "dr_rules", id: rule.id.to_string() };
+        import.report.note(&location, "prefix", &rule.prefix, local::HIDDEN);
     }
     for (group, routes) in &routes {
         let name = format!("dr-{group}");

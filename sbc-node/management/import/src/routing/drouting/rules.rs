@@ -106,7 +106,7 @@ impl Rules {
             row.note("timerec", "the rule does not end by itself: remove it at its date");
         }
         Ok(Rule {
-            id: row.place().id.into(),
+            id: row.location().id.into(),
             prefix: prefix_file::prefix(row)?,
             priority: row.number("priority")?.unwrap_or(0),
             gateways: text.into(),

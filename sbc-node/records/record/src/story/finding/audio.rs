@@ -7,7 +7,7 @@ use sbc_base::cidr::is_private;
 use super::Finding;
 use crate::record::{Media, Side, Stream};
 use crate::shown::ShownCall;
-use crate::story::{audio_stream, lacks_audio, side_place, span, unheard_sides};
+use crate::story::{audio_stream, lacks_audio, side_endpoint, span, unheard_sides};
 
 /// Above these, people complain about the audio.
 const LOSS_PERCENT: u64 = 3;
@@ -98,8 +98,8 @@ fn unrelayed_advice(record: &ShownCall, receiver: Side) -> String {
 }
 
 fn no_audio(record: &ShownCall, side: Side) -> String {
-    let place = side_place(record, side);
-    format!("No audio came from {} in {}, at {place}", side.words(), span(record.duration_ms))
+    let endpoint = side_endpoint(record, side);
+    format!("No audio came from {} in {}, at {endpoint}", side.words(), span(record.duration_ms))
 }
 
 /// A private address in the SDP of or to a side that is reached at a public one.
@@ -136,7 +136,7 @@ pub(super) fn media_was_lost(record: &ShownCall) -> Option<Finding> {
 
 fn loss_or_jitter(record: &ShownCall, side: Side, audio: &Media) -> Option<Finding> {
     let who = side.words();
-    let at = side_place(record, side);
+    let at = side_endpoint(record, side);
     let percent = audio.loss_percent();
     if percent >= LOSS_PERCENT {
         return Finding::new(
@@ -169,7 +169,7 @@ pub(super) fn audio_was_bad(record: &ShownCall) -> Option<Finding> {
 
 fn delay_or_low_mos(record: &ShownCall, side: Side, audio: &Media) -> Option<Finding> {
     let who = side.words();
-    let at = side_place(record, side);
+    let at = side_endpoint(record, side);
     if let Some(ms) = audio.round_trip_ms.filter(|ms| *ms >= ROUND_TRIP_MS) {
         return Finding::new(
             "delay",

@@ -1,19 +1,19 @@
-//! Findings for calls with a voice bot, and for calls to a message centre.
+//! Findings for calls with a voice bot, and for calls to an SMSC.
 
 use super::Finding;
 use super::target::last_failure;
 use crate::peers::PeerKind;
 use crate::record::Side;
-use crate::shown::{Place, ShownCall};
+use crate::shown::{CallEndpoint, ShownCall};
 use crate::story::bot::times;
 use crate::story::span;
 
 /// The gateway has refused the call. Its status is the SBC's own, and says nothing about the bot.
 pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
     let attempt = last_failure(record).filter(|attempt| attempt.cause.is_none())?;
-    let place = record.place(&attempt.trunk, attempt.peer);
-    let Place::Internal(peer) = place else { return None };
-    let name = place.to_string().replacen("the", "The", 1);
+    let endpoint = record.endpoint(&attempt.trunk, attempt.peer);
+    let CallEndpoint::Internal(peer) = endpoint else { return None };
+    let name = endpoint.to_string().replacen("the", "The", 1);
     match peer.kind {
         PeerKind::Bot => {
             let why = attempt.said.as_ref().or(attempt.failure.as_ref())?;
@@ -28,7 +28,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
                  cause of a failed connection. A second trunk in the route takes over such calls.",
             )
         }
-        PeerKind::Centre => Finding::new(
+        PeerKind::Smsc => Finding::new(
             "not-for-calls",
             format!("{name} takes only messages."),
             "Give its route `methods = \"MESSAGE\"`.",
@@ -40,7 +40,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         ),
         PeerKind::Queue | PeerKind::Slot => Finding::new(
             "codec",
-            format!("The caller offered no audio in which {place} can play its music."),
+            format!("The caller offered no audio in which {endpoint} can play its music."),
             "Allow G.711, G.722 or Opus in `[trunk.codecs]` of the caller's trunk, or on the phone.",
         ),
     }

@@ -5,7 +5,7 @@ use sbc_cdr_words::read::{EndCause, EndedBy};
 use super::Finding;
 use crate::record::Side;
 use crate::shown::ShownCall;
-use crate::story::{side_place, span};
+use crate::story::{side_endpoint, span};
 
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
@@ -84,7 +84,7 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
         EndCause::NoAck => (
             format!(
                 "{} never confirmed the answer (no ACK), so the call ended after {lasted}.",
-                side_place(record, Side::Caller)
+                side_endpoint(record, Side::Caller)
             ),
             "Either the answer or the ACK was lost. Check that the caller can reach the address in our Contact \
              (`advertise` of the interface), and that firewalls let SIP through both ways.",

@@ -13,7 +13,7 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
     let is_slot = room.kind == PeerKind::Slot;
     let outcome = &record.queue.as_ref()?.outcome;
     let Some(waited) = record.wait_ms().map(span) else {
-        // Once the fallback has been tried, its fate is that of the call.
+        // Once the fallback has been tried, its outcome is that of the call.
         let last = record.attempts.last()?;
         crate::story::queue::refusal(record, last)?;
         let (kind, advice) = match outcome {

@@ -24,7 +24,7 @@ pub(super) fn last_failure(record: &ShownCall) -> Option<&Attempt> {
 pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
     let attempt = last_failure(record)?;
     let cause = attempt.cause.as_ref()?;
-    let target = record.place(&attempt.trunk, attempt.peer);
+    let target = record.endpoint(&attempt.trunk, attempt.peer);
     let trunk = &attempt.trunk;
     let why = attempt.failure.as_deref().unwrap_or_default();
     let (kind, what, advice) = match cause {
@@ -209,7 +209,7 @@ pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
         return None;
     }
     let status = attempt.status;
-    let target = record.place(&attempt.trunk, attempt.peer);
+    let target = record.endpoint(&attempt.trunk, attempt.peer);
     let said = attempt.said.as_ref().map(|said| format!(" It said: {said}.")).unwrap_or_default();
     let number = record.called_number.as_deref().map_or_else(|| called(record), names::readable);
     let (kind, what, advice) = match status {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::world::{GROUPS, NODES};
-use crate::provider::Place;
+use crate::provider::GroupLocation;
 
 #[derive(Clone, Copy, Default)]
 struct Health {
@@ -59,10 +59,10 @@ impl Balancer {
     }
 
     /// The answer of the provider `probe`.
-    pub(super) fn place(&self, now_ms: u64, id: u64, group: u32) -> Place {
+    pub(super) fn locate_group(&self, now_ms: u64, id: u64, group: u32) -> GroupLocation {
         match self.health[&(id, group)].accepted_since_ms {
-            Some(since_ms) if now_ms >= since_ms + 10_000 => Place::Here,
-            Some(_) | None => Place::elsewhere("the former machine"),
+            Some(since_ms) if now_ms >= since_ms + 10_000 => GroupLocation::Here,
+            Some(_) | None => GroupLocation::elsewhere("the former machine"),
         }
     }
 }

@@ -12,7 +12,7 @@ use sbc_base::alarm::Alarm;
 use world::{GROUPS, NODES, State, World};
 
 use super::{Check, Delivery, Request};
-use crate::provider::Place;
+use crate::provider::GroupLocation;
 
 /// The silence of one planned move in the model: a packet, a report and a release.
 const GAP_MS: u64 = 60;
@@ -102,7 +102,7 @@ fn a_stale_read_does_not_hide_that_somebody_else_has_moved_a_group() {
     let mut w = World::new(0);
     w.run(32_000);
     w.routes.insert(1, 3);
-    (w.stale_reads, w.stale_place) = (1, Place::Here);
+    (w.stale_reads, w.stale_location) = (1, GroupLocation::Here);
     w.run(7_000);
     assert_eq!((w.stale_reads, w.routes[&1]), (0, 1));
 }

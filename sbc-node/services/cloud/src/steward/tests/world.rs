@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use super::balancer::Balancer;
-use crate::provider::{Address, Failure, Group, Place};
+use crate::provider::{Address, Failure, Group, GroupLocation};
 use crate::steward::{
     Facts, Member, Output, Placement, PlannedMove, Reply, Report, Request, Steering, Steward,
     Verdict,
@@ -57,9 +57,9 @@ pub(super) struct World {
     /// The cloud confirms a move as soon as it has accepted it.
     pub(super) is_hasty: bool,
     pub(super) has_traffic: bool,
-    /// The number of coming reads of group 1 that give `stale_place`, wherever the group is.
+    /// The number of coming reads of group 1 that give `stale_location`, wherever the group is.
     pub(super) stale_reads: u32,
-    pub(super) stale_place: Place,
+    pub(super) stale_location: GroupLocation,
     /// It takes the place of the API.
     pub(super) balancer: Option<Balancer>,
     /// Every request: its time and its node.
@@ -84,7 +84,7 @@ impl World {
     }
 
     fn settled(delay_ms: u64, balancer: Option<Balancer>, after_ms: u64) -> World {
-        let placement = |holder| Placement { holder, planned: None, heirs: NODES.to_vec() };
+        let placement = |holder| Placement { holder, planned: None, successors: NODES.to_vec() };
         let mut world = World {
             begin: Instant::now(),
             now_ms: 0,
@@ -102,7 +102,7 @@ impl World {
             is_hasty: false,
             has_traffic: true,
             stale_reads: 0,
-            stale_place: Place::elsewhere("no node"),
+            stale_location: GroupLocation::elsewhere("no node"),
             balancer,
             requests: Vec::new(),
             silence_ms: 0,
@@ -333,7 +333,7 @@ impl World {
         }
         if let Some(balancer) = &self.balancer {
             return Ok(match request {
-                Request::Locate(group) => Some(balancer.place(self.now_ms, id, group)),
+                Request::Locate(group) => Some(balancer.locate_group(self.now_ms, id, group)),
                 Request::Assign(_) | Request::Check => None,
             });
         }
@@ -351,14 +351,14 @@ impl World {
             }
             Request::Locate(1) if self.stale_reads > 0 => {
                 self.stale_reads -= 1;
-                Ok(Some(self.stale_place.clone()))
+                Ok(Some(self.stale_location.clone()))
             }
             Request::Locate(group) => {
                 let promised = self.landing.iter().rfind(|(_, g, _)| self.is_hasty && *g == group);
                 Ok(Some(match promised.map(|(_, _, node)| node).or(self.routes.get(&group)) {
-                    Some(node) if *node == id => Place::Here,
-                    Some(node) => Place::elsewhere(&format!("n{node}")),
-                    None => Place::elsewhere("no node"),
+                    Some(node) if *node == id => GroupLocation::Here,
+                    Some(node) => GroupLocation::elsewhere(&format!("n{node}")),
+                    None => GroupLocation::elsewhere("no node"),
                 }))
             }
         }

@@ -29,10 +29,10 @@ pub(super) struct Login {
     url: String,
     account: (Box<str>, Secret),
     turn: tokio::sync::Mutex<()>,
-    standing: Mutex<Standing>,
+    bind_state: Mutex<BindState>,
 }
 
-enum Standing {
+enum BindState {
     Untried,
     Accepted { at: Instant },
     Refused { cause: String, count: u32, at: Instant, until: Instant },
@@ -46,8 +46,8 @@ impl Login {
         if let Some(login) = known.find(|login| login.url == url && login.account == *account) {
             return login;
         }
-        let (turn, standing) = (tokio::sync::Mutex::default(), Mutex::new(Standing::Untried));
-        let login = Arc::new(Login { url, account: account.clone(), turn, standing });
+        let (turn, bind_state) = (tokio::sync::Mutex::default(), Mutex::new(BindState::Untried));
+        let login = Arc::new(Login { url, account: account.clone(), turn, bind_state });
         all.push(Arc::downgrade(&login));
         login
     }
@@ -60,9 +60,9 @@ impl Login {
         let refusals: Vec<_> =
             replicas.iter().filter_map(|own| Some(own.refusal(now)?.0)).collect();
         // A success before the refusals proves nothing: the password may have been changed since.
-        let has_accepted = match *self.standing.lock() {
-            Standing::Accepted { at } => refusals.iter().any(|refused| *refused < at),
-            Standing::Untried | Standing::Refused { .. } => false,
+        let has_accepted = match *self.bind_state.lock() {
+            BindState::Accepted { at } => refusals.iter().any(|refused| *refused < at),
+            BindState::Untried | BindState::Refused { .. } => false,
         };
         if !has_accepted && refusals.len() >= REFUSING_SERVERS_MAX {
             bail!("it is not asked, because other servers refuse the password");
@@ -80,7 +80,7 @@ impl Login {
         let (name, password) = &self.account;
         let result = connection.bind(name, password.expose()).await?;
         if result.code == SUCCESS {
-            *self.standing.lock() = Standing::Accepted { at: Instant::now() };
+            *self.bind_state.lock() = BindState::Accepted { at: Instant::now() };
             return Ok(());
         }
         if result.code == INVALID_CREDENTIALS {
@@ -91,16 +91,18 @@ impl Login {
 
     /// The operator may have corrected the account in the directory.
     pub(super) fn note_reload(&self, now: Instant) {
-        if let Standing::Refused { count: ..=RELOADS_MAX, until, .. } = &mut *self.standing.lock() {
+        if let BindState::Refused { count: ..=RELOADS_MAX, until, .. } =
+            &mut *self.bind_state.lock()
+        {
             *until = now;
         }
     }
 
     fn note_refusal(&self, cause: String, now: Instant) {
-        let mut standing = self.standing.lock();
-        let before = match *standing {
-            Standing::Refused { count, .. } => count,
-            Standing::Untried | Standing::Accepted { .. } => 0,
+        let mut bind_state = self.bind_state.lock();
+        let before = match *bind_state {
+            BindState::Refused { count, .. } => count,
+            BindState::Untried | BindState::Accepted { .. } => 0,
         };
         let pause = PAUSE.nth(before);
         tracing::warn!(
@@ -108,16 +110,16 @@ impl Login {
             ?pause,
             "a directory refuses the password: no bind follows"
         );
-        *standing = Standing::Refused { cause, count: before + 1, at: now, until: now + pause };
+        *bind_state = BindState::Refused { cause, count: before + 1, at: now, until: now + pause };
     }
 
     /// The time and the words of the refusal whose pause lasts.
     fn refusal(&self, now: Instant) -> Option<(Instant, String)> {
-        match &*self.standing.lock() {
-            Standing::Refused { cause, at, until, .. } if now < *until => {
+        match &*self.bind_state.lock() {
+            BindState::Refused { cause, at, until, .. } if now < *until => {
                 Some((*at, cause.clone()))
             }
-            Standing::Refused { .. } | Standing::Untried | Standing::Accepted { .. } => None,
+            BindState::Refused { .. } | BindState::Untried | BindState::Accepted { .. } => None,
         }
     }
 }
@@ -157,8 +159,8 @@ mod tests {
     #[test]
     fn after_two_refusals_only_servers_that_have_accepted_since_are_asked() {
         let (all, now) = (["a", "b", "c", "d"].map(|url| login(url, "new")), Instant::now());
-        *all[2].standing.lock() = Standing::Accepted { at: now };
-        *all[3].standing.lock() = Standing::Accepted { at: now + MINUTE * 2 };
+        *all[2].bind_state.lock() = BindState::Accepted { at: now };
+        *all[3].bind_state.lock() = BindState::Accepted { at: now + MINUTE * 2 };
         let now = now + MINUTE;
         for (at, wanted) in [(0, [false, true, true, true]), (1, [false, false, false, true])] {
             all[at].note_refusal("no".to_owned(), now);

@@ -43,7 +43,7 @@ pub(in crate::services) struct Ldap {
 }
 
 impl Ldap {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     pub(in crate::services) fn new(config: &LdapConfig) -> anyhow::Result<Ldap> {
         let tls = Tls::new(authorities(config.ca.as_deref()).context("ca")?)?;
         let config = Arc::new(config.clone());
@@ -89,19 +89,19 @@ impl Ldap {
 
 async fn first_answer<P: Protocol>(
     servers: &[Arc<Pool<P>>],
-    question: &P::Question,
+    query: &P::Query,
     deadline: Duration,
 ) -> LookupAnswer {
     // The last server gets two shares, because it may have to connect and bind first.
     let share = deadline / u32::try_from(servers.len() + 1).unwrap_or(u32::MAX);
     let mut left: Vec<&Arc<Pool<P>>> = servers.iter().collect();
-    left.sort_by_cached_key(|server| server.fault(question).is_some());
+    left.sort_by_cached_key(|server| server.fault(query).is_some());
     let mut left = left.into_iter();
     let mut running = FuturesUnordered::new();
     let mut errors = Vec::new();
     loop {
         if let Some(server) = left.next() {
-            running.push(server.ask(question));
+            running.push(server.ask(query));
         }
         match tokio::time::timeout(share, running.next()).await {
             Ok(Some(Ok(answer))) => return answer,
@@ -150,7 +150,7 @@ struct Server {
 
 impl Protocol for Server {
     type Connection = Connection;
-    type Question = Arc<Search>;
+    type Query = Arc<Search>;
 
     async fn connect(&self) -> anyhow::Result<Connection> {
         let Some(login) = &self.login else { return self.open().await };

@@ -47,7 +47,7 @@ pub struct LdapConfig {
     pub separator: Option<String>,
     /// Longest time for an answer.
     pub deadline: Duration,
-    /// Questions to each server at the same time.
+    /// Queries to each server at the same time.
     pub connections: usize,
 }
 

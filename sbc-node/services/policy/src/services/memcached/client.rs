@@ -28,7 +28,7 @@ pub(in crate::services) struct Memcached {
 }
 
 impl Memcached {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     pub(in crate::services) fn new(config: &MemcachedConfig) -> anyhow::Result<Memcached> {
         let limits = Limits {
             deadline: pool::time_within(config.deadline),
@@ -56,7 +56,7 @@ impl Memcached {
 }
 
 /// A key that no server has is a failure while one of them fails, because that one may have it.
-async fn first_value<P: Protocol>(servers: &[Arc<Pool<P>>], key: &P::Question) -> LookupAnswer {
+async fn first_value<P: Protocol>(servers: &[Arc<Pool<P>>], key: &P::Query) -> LookupAnswer {
     let mut errors = Vec::new();
     let mut running = FuturesUnordered::new();
     for server in servers {
@@ -78,7 +78,7 @@ async fn first_value<P: Protocol>(servers: &[Arc<Pool<P>>], key: &P::Question) -
 
 impl Protocol for MemcachedServer {
     type Connection = BufReader<Stream>;
-    type Question = Arc<str>;
+    type Query = Arc<str>;
 
     async fn connect(&self) -> anyhow::Result<Self::Connection> {
         Ok(BufReader::new(match self {

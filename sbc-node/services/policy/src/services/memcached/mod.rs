@@ -24,7 +24,7 @@ pub struct MemcachedConfig {
     pub key: String,
     /// Longest time for an answer.
     pub deadline: Duration,
-    /// Questions to each server at the same time.
+    /// Queries to each server at the same time.
     pub connections: usize,
 }
 

@@ -45,7 +45,7 @@ struct Members {
 }
 
 impl Redis {
-    /// Connects at the first question, not here.
+    /// Connects at the first query, not here.
     pub(crate) fn new(config: &RedisConfig) -> anyhow::Result<Redis> {
         let addresses: Result<Vec<ConnectionInfo>, _> =
             config.servers.iter().map(|server| server.expose().into_connection_info()).collect();

@@ -88,7 +88,7 @@ impl Server {
         self.ask_on(self.connect().await?, commands).await
     }
 
-    /// A connection whose question fails, or is given up, is not used again.
+    /// A connection whose query fails, or is given up, is not used again.
     async fn ask_on(
         &self,
         mut connection: Connection,

@@ -2,14 +2,14 @@
 //! the HA1 values, and nothing is cached here.
 //!
 //! ```text
-//! question ─▶ server 1 ─ silent: same packet again ─▶ server 2 ─ … ─▶ Unavailable after `wait`
+//! query ─▶ server 1 ─ silent: same packet again ─▶ server 2 ─ … ─▶ Unavailable after `wait`
 //! ```
 //!
 //! Servers delay an Access-Reject, FreeRADIUS by 1 s, and do not answer repeated packets meanwhile.
 //! A server that answers others is therefore not silent, however long a reject takes.
 //!
-//! Each question has its own UDP socket, connected to the server: the kernel drops packets from
-//! other addresses, ports differ, and no two questions share an identifier. The number of questions
+//! Each query has its own UDP socket, connected to the server: the kernel drops packets from
+//! other addresses, ports differ, and no two queries share an identifier. The number of queries
 //! at once is bounded.
 
 pub mod packet;
@@ -41,7 +41,7 @@ pub struct RadiusConfig {
     pub wait: Duration,
     /// The time for which a silent server is tried only after the others.
     pub dead_time: Duration,
-    /// Maximum number of questions at once.
+    /// Maximum number of queries at once.
     pub requests_max: usize,
 }
 
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     /// Two servers of which the first takes the whole time.
-    async fn after_a_question(answered_ms: u64) -> Vec<usize> {
+    async fn after_a_query(answered_ms: u64) -> Vec<usize> {
         let silent = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let sockets = [silent(), silent()];
         let server = |s: &std::net::UdpSocket| (s.local_addr().unwrap(), Secret::new("s3cret"));
@@ -242,12 +242,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_question_goes_to_another_server_even_if_the_time_ended_with_the_first() {
-        assert_eq!(after_a_question(0).await, [1, 0]);
+    async fn the_next_query_goes_to_another_server_even_if_the_time_ended_with_the_first() {
+        assert_eq!(after_a_query(0).await, [1, 0]);
     }
 
     #[tokio::test]
     async fn a_server_that_answers_others_is_not_silent() {
-        assert_eq!(after_a_question(u64::MAX).await, [0, 1]);
+        assert_eq!(after_a_query(u64::MAX).await, [0, 1]);
     }
 }

@@ -30,10 +30,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// REGISTERs that a round has under way at a time, approximately: the core has just been started.
 const TOGETHER: usize = 64;
 /// Slots of the user table examined in one step.
-const PLACES: usize = 64;
+const SLOTS: usize = 64;
 /// Slots examined before the shard turns to other work for [`PAUSE`]. The limit is needed because
 /// few slots may have a contact to register.
-const PLACES_MAX: usize = 2_048;
+const SLOTS_MAX: usize = 2_048;
 const PAUSE: Duration = Duration::from_millis(10);
 /// The minimum time between two rounds that are started by the core's denial of a user.
 const REST: Duration = Duration::from_secs(300);
@@ -91,17 +91,17 @@ fn look_at_peers(cx: &mut Cx<'_>) {
             let health = trunk.peer_health(peer);
             let recoveries = health.map_or(0, Health::recoveries);
             let missed = health.map_or(0, Health::missed);
-            let place = (policy.trunk.clone(), peer);
+            let trunk_and_peer = (policy.trunk.clone(), peer);
             // The counters of a newly configured peer start at 0.
             let (recoveries_before, missed_before) =
-                answered.get(&place).copied().unwrap_or((0, 0));
+                answered.get(&trunk_and_peer).copied().unwrap_or((0, 0));
             if recoveries > recoveries_before {
                 renewals.begin(&policy.trunk);
             }
             if missed > missed_before {
                 renewals.missed_ms.insert(policy.trunk.clone(), now_ms);
             }
-            renewals.seen.insert(place, (recoveries, missed));
+            renewals.seen.insert(trunk_and_peer, (recoveries, missed));
         }
     }
 }
@@ -162,13 +162,13 @@ fn go_on(cx: &mut Cx<'_>) {
         && let Some(round) = cx.users.cache.renewals.rounds.first_mut()
         && let Some(registrar) = &cx.users.registrar
     {
-        if examined >= PLACES_MAX {
+        if examined >= SLOTS_MAX {
             cx.users.cache.renewals.paused_until = Some(cx.now + PAUSE);
             return;
         }
-        examined += PLACES;
+        examined += SLOTS;
         let trunk = round.trunk.clone();
-        let (next, held) = registrar.held(round.next, PLACES);
+        let (next, held) = registrar.held(round.next, SLOTS);
         match next {
             Some(next) => round.next = next,
             None => drop(cx.users.cache.renewals.rounds.remove(0)),

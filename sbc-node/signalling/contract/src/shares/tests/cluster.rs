@@ -17,8 +17,8 @@ use crate::routing::{
     Table, TrunkConfig,
 };
 use crate::shares::{
-    ANSWERS_RECALLS, Holdings, Input, Log, Output, Requester, Reservation, Shares, Standing, TICK,
-    WriteId,
+    ANSWERS_RECALLS, Holdings, Input, Log, Output, Requester, Reservation, ShareMembership, Shares,
+    TICK, WriteId,
 };
 use crate::{ResolveId, fixtures};
 
@@ -135,7 +135,7 @@ struct Node {
     routing: Routing,
     shares: Shares,
     rows: Rows,
-    standing: Standing,
+    membership: ShareMembership,
     /// The times at which its last reservation is committed, and at which it applies the last entry.
     committed_at: u64,
     applied_at: u64,
@@ -228,13 +228,13 @@ impl Cluster {
             routing: Routing::new(Arc::new(table), 0),
             shares: Shares::new(Duration::from_millis(1_050), Duration::from_millis(400)),
             rows: self.rows.clone(),
-            standing: Standing::default(),
+            membership: ShareMembership::default(),
             committed_at: 0,
             applied_at: 0,
             wake_at: None,
         });
         let count = u32::try_from(self.nodes.len()).unwrap();
-        self.nodes.iter_mut().for_each(|node| node.standing.nodes = count);
+        self.nodes.iter_mut().for_each(|node| node.membership.nodes = count);
         let node = self.nodes.len() - 1;
         self.within(50 * MS, Event::Tick(node));
         self.within(50 * MS, Event::Lease(node));
@@ -274,8 +274,8 @@ impl Cluster {
         self.nodes.len()
     }
 
-    pub(super) fn standing(&mut self, node: usize) -> &mut Standing {
-        &mut self.nodes[node].standing
+    pub(super) fn membership(&mut self, node: usize) -> &mut ShareMembership {
+        &mut self.nodes[node].membership
     }
 
     pub(super) fn log(&self, node: usize) -> View<'_> {
@@ -369,17 +369,17 @@ impl Cluster {
         match event {
             Event::Tick(node) => {
                 self.at(self.now + u64::try_from(TICK.as_micros()).unwrap(), Event::Tick(node));
-                if self.nodes[node].standing.has_lease && self.fails(0.02) {
-                    self.nodes[node].standing.has_lease = false;
+                if self.nodes[node].membership.has_lease && self.fails(0.02) {
+                    self.nodes[node].membership.has_lease = false;
                     self.within(1_000 * MS, Event::Lease(node));
                 }
                 self.work(node, Some(Input::Tick));
             }
             Event::Lease(node) => {
-                self.nodes[node].standing.has_lease = true;
+                self.nodes[node].membership.has_lease = true;
                 self.work(node, None);
             }
-            Event::Lapse(node) => self.nodes[node].standing.has_lease = false,
+            Event::Lapse(node) => self.nodes[node].membership.has_lease = false,
             Event::Wake(node) => self.work(node, None),
             Event::Input(node, input) => self.work(node, Some(input)),
             Event::Commit(node, write, reservation) => self.commit(node, write, reservation),
@@ -402,7 +402,7 @@ impl Cluster {
         if let Some(input) = input {
             node.shares.handle(now, input, table, &log);
         }
-        node.shares.work(now, node.standing, table, &log);
+        node.shares.work(now, node.membership, table, &log);
         let outputs: Vec<Output> = std::iter::from_fn(|| node.shares.poll()).collect();
         let deadline = node.shares.deadline(now, table);
         let wake_at = deadline.map(|at| u64::try_from((at - self.epoch).as_micros()).unwrap());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::calls;
 use super::cluster::{Cluster, Kind, Limited, config};
 use crate::routing::{CallLimits, Table};
-use crate::shares::{Input, Output, Shares, Standing};
+use crate::shares::{Input, Output, ShareMembership, Shares};
 
 fn table(limited: &[Limited], max_kbps: Option<u32>) -> Arc<Table> {
     let mut config = config(limited);
@@ -22,7 +22,12 @@ fn ticks_may_pause_only_with_a_lease_an_announcement_and_no_limit_of_any_kind() 
     let mut shares = Shares::new(Duration::from_secs(1), Duration::from_secs(1));
     let is_idle_after = |shares: &mut Shares, input, table: &Arc<Table>, has_lease| {
         shares.handle(now, input, table, &log);
-        shares.work(now, Standing { has_lease, nodes: 1, ..Standing::default() }, table, &log);
+        shares.work(
+            now,
+            ShareMembership { has_lease, nodes: 1, ..ShareMembership::default() },
+            table,
+            &log,
+        );
         shares.is_idle(table)
     };
     let free = table(&[], None);

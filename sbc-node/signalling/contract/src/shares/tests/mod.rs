@@ -198,7 +198,7 @@ fn a_node_that_drains_gives_its_spare_capacity_back() {
     let mut cluster = three_nodes(Kind::Target, calls(50));
     cluster.call(0, 10);
     cluster.run(200);
-    cluster.standing(0).is_draining = true;
+    cluster.membership(0).is_draining = true;
     cluster.run(200);
     assert_eq!(cluster.held(), 0);
 }
@@ -263,13 +263,13 @@ fn a_fraction_of_a_rate_that_an_earlier_release_leaves_admits_calls_more_slowly(
 fn calls_wait_for_an_election_and_then_get_an_even_part() {
     for (max, part) in [(0, 0), (1, 1), (7, 2)] {
         let mut cluster = three_nodes(Kind::Target, calls(max));
-        cluster.standing(0).has_lease = false;
+        cluster.membership(0).has_lease = false;
         let burst: Vec<usize> = (0..4).map(|_| cluster.call(0, 60_000)).collect();
         cluster.run(1_000);
         assert!(!burst.iter().any(|call| cluster.is_admitted(*call)));
         cluster.run(1_000);
         assert_eq!(burst.iter().filter(|call| cluster.is_admitted(**call)).count(), part);
-        cluster.standing(0).has_lease = true;
+        cluster.membership(0).has_lease = true;
         cluster.run(200);
         assert!(cluster.held() >= u64::try_from(part).unwrap());
     }

@@ -40,8 +40,8 @@ fn a_mobile_caller_is_answered_with_its_modes_and_keeps_them_after_a_takeover() 
     assert!(
         body(&call.ok).contains("a=fmtp:104 mode-set=0,1,2;mode-change-capability=2;max-red=0\n")
     );
-    let heir = take_over(settings(&[Pcma]), w.records.last().unwrap());
-    for w in [&w, &heir] {
+    let successor = take_over(settings(&[Pcma]), w.records.last().unwrap());
+    for w in [&w, &successor] {
         assert_eq!(transcodings(w), [[(104, 8)], [(8, 104)]]);
         assert_eq!(codec_for(w, Side::A), amr(AmrBand::Wide, "mode-set=0,1,2"));
     }

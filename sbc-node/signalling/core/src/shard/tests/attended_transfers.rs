@@ -6,7 +6,7 @@ use super::basic::*;
 use super::transfers::assert_reported_in_another_call;
 use super::world::*;
 use crate::contract::{
-    AdoptMode, ComponentOrder, EndCause, EndedBy, Input, Replaced, ShardCore, WatchReport,
+    AdoptMode, ComponentCommand, EndCause, EndedBy, Input, Replaced, ShardCore, WatchReport,
 };
 use crate::media::Side;
 use crate::routing::Transfers;
@@ -148,7 +148,7 @@ fn the_watch_of_a_dialog_follows_it_to_the_joined_call_on_any_shard() {
     for there in 0..2 {
         let mut office = Office::new(there, SDP_B);
         let tag: Arc<str> = office.second.invite.from_tag().into();
-        office.shards[there].order(ComponentOrder::WatchDialog(tag.clone()));
+        office.shards[there].order(ComponentCommand::WatchDialog(tag.clone()));
         // Whether each shard has the dialog, by its last report since the last look.
         let look = |office: &mut Office| {
             office.shards.each_mut().map(|w| {
@@ -165,7 +165,7 @@ fn the_watch_of_a_dialog_follows_it_to_the_joined_call_on_any_shard() {
         assert_eq!(look(&mut office), [Some(true), (there == 1).then_some(false)]);
         office.target_hangs_up();
         assert_eq!(look(&mut office), [Some(false), None]);
-        office.shards[0].order(ComponentOrder::WatchDialog(tag));
+        office.shards[0].order(ComponentCommand::WatchDialog(tag));
         assert_eq!(look(&mut office), [Some(false), None]);
         office.assert_clean();
     }
@@ -176,7 +176,7 @@ fn the_watch_of_either_leg_learns_the_id_of_the_joined_call() {
     let mut office = Office::new(0, SDP_B);
     let tags = [&office.first, &office.second].map(|call| Arc::<str>::from(call.invite.from_tag()));
     for tag in &tags {
-        office.shards[0].order(ComponentOrder::WatchDialog(tag.clone()));
+        office.shards[0].order(ComponentCommand::WatchDialog(tag.clone()));
     }
     office.refer();
     office.complete();

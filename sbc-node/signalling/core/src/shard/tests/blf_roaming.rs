@@ -237,33 +237,33 @@ fn the_former_row_does_not_undo_a_takeover() {
 
 #[test]
 fn of_two_nodes_that_take_a_subscription_at_once_the_last_writer_keeps_it() {
-    let (mut dead, mut heir, mut third) = (node(1), node(2), node(3));
+    let (mut dead, mut successor, mut third) = (node(1), node(2), node(3));
     let phone = Phone::udp(40_000);
     let ok = phone.subscribes(&mut dead, None, 1);
     let rows = dead.rows.clone();
     replicate(&mut dead, &mut third, false);
     dead.rows = rows;
-    replicate(&mut dead, &mut heir, true);
-    let (of_heir, _) = phone.is_notified(&mut heir);
-    // The phone refreshes at a node that does not have the heir's row yet.
+    replicate(&mut dead, &mut successor, true);
+    let (of_successor, _) = phone.is_notified(&mut successor);
+    // The phone refreshes at a node that does not have the successor's row yet.
     phone.subscribes(&mut third, Some(&ok), 2);
     let Value::Watcher { held: Some(held), .. } = third.rows[0].value.clone() else { panic!() };
-    replicate(&mut heir, &mut third, false);
-    replicate(&mut third, &mut heir, false);
+    replicate(&mut successor, &mut third, false);
+    replicate(&mut third, &mut successor, false);
     for _ in 0..2 {
         let update = Box::new(PresenceUpdate::Stored(held.clone()));
         third.input(Input::PresenceUpdate { aor: "carol@example.com".into(), update });
     }
-    assert_eq!([&heir, &third].map(|w| w.core.presence_stats().subscriptions), [0, 1]);
+    assert_eq!([&successor, &third].map(|w| w.core.presence_stats().subscriptions), [0, 1]);
     let (notify, _) = phone.is_notified(&mut third);
-    assert!(notify.cseq().unwrap().number > of_heir.cseq().unwrap().number);
+    assert!(notify.cseq().unwrap().number > of_successor.cseq().unwrap().number);
     messages_wait(&mut third, 4);
     has(&phone.is_notified(&mut third).1, &["4/0"]);
     assert!(third.rows.iter().all(|row| !matches!(row.value, Value::Watcher { .. })));
 }
 
 #[test]
-fn the_heir_finds_a_phone_that_has_registered_before_it_learned_of_the_subscription() {
+fn the_successor_finds_a_phone_that_has_registered_before_it_learned_of_the_subscription() {
     let (mut first, mut second) = (node(1), node(2));
     Phone::tcp(40_000).subscribes(&mut first, None, 1);
     Phone::tcp(40_001).registers(&mut second, "reg", 1);
@@ -290,12 +290,12 @@ fn one_refresh_in_eight_is_written_unless_the_phone_moves_or_a_write_fails() {
     Phone::udp(40_001).subscribes(&mut w, Some(&ok), 19);
     assert_eq!(w.rows.len(), 5);
 
-    // The heir grants no more than the phone has asked for, although the row lasts longer.
-    let mut heir = node(2);
-    heir.advance(w.now - w.t0);
+    // The successor grants no more than the phone has asked for, although the row lasts longer.
+    let mut successor = node(2);
+    successor.advance(w.now - w.t0);
     w.rows.drain(..4);
-    replicate(&mut w, &mut heir, true);
-    let (notify, _) = Phone::udp(40_001).is_notified(&mut heir);
+    replicate(&mut w, &mut successor, true);
+    let (notify, _) = Phone::udp(40_001).is_notified(&mut successor);
     assert_eq!(notify.header(HeaderName::SubscriptionState), Some("active;expires=599"));
 
     // The end is always written.
@@ -317,12 +317,12 @@ fn the_subscriptions_of_a_dead_node_are_announced_gradually_but_changes_at_once(
         first.rows.push(row);
     }
     first.rows.push(row);
-    let mut heir = node(2);
-    replicate(&mut first, &mut heir, true);
-    assert_eq!(heir.core.presence_stats().subscriptions, 10_001);
-    messages_wait(&mut heir, 4);
-    heir.ms(1_100);
-    let notifies = heir.all(Who::C);
+    let mut successor = node(2);
+    replicate(&mut first, &mut successor, true);
+    assert_eq!(successor.core.presence_stats().subscriptions, 10_001);
+    messages_wait(&mut successor, 4);
+    successor.ms(1_100);
+    let notifies = successor.all(Who::C);
     assert!((150..250).contains(&notifies.len()), "{}", notifies.len());
     assert!(notifies.iter().any(|notify| notify.body().ends_with(b"4/0 (0/0)\r\n")));
 }

@@ -116,7 +116,7 @@ fn the_core_sees_only_us_and_challenges_pass_through() {
 }
 
 #[test]
-fn refreshes_cost_the_core_a_question_at_most_until_its_hour_is_nearly_over() {
+fn refreshes_cost_the_core_a_query_at_most_until_its_hour_is_nearly_over() {
     let mut w = cached(UpstreamMode::Contact);
     let first = registered(&mut w);
     let mut seq = 2;
@@ -683,7 +683,7 @@ fn rfc3261_10_3_a_node_that_takes_over_continues_above_unreplicated_cseqs() {
 }
 
 #[test]
-fn a_challenged_question_leaves_the_registration_and_sends_the_next_refresh_to_the_core() {
+fn a_challenged_query_leaves_the_registration_and_sends_the_next_refresh_to_the_core() {
     let mut w = cached(UpstreamMode::Contact);
     registered(&mut w);
     of_bob(&mut w, "MESSAGE", "c1", 1, "");

@@ -21,8 +21,9 @@ fn screened() -> World {
 }
 
 /// The query to outside services for which A's call waits.
-fn asked(w: &mut World) -> (crate::contract::ResolveId, Question) {
-    let asked = w.questions.pop_front().unwrap_or_else(|| panic!("nobody was asked\n{}", w.ladder));
+fn asked(w: &mut World) -> (crate::contract::ResolveId, ServiceQuery) {
+    let asked =
+        w.service_queries.pop_front().unwrap_or_else(|| panic!("nobody was asked\n{}", w.ladder));
     w.nothing(Who::B);
     asked
 }
@@ -35,8 +36,8 @@ fn reply(w: &mut World, id: crate::contract::ResolveId, reply: Reply) {
 fn what_services_find_out_reaches_the_other_side_and_not_the_caller() {
     let mut w = screened();
     w.a_invites(&sdp(SDP_A));
-    let (id, question) = asked(&mut w);
-    let Question::Screen(subject) = question else { panic!("{question:?}") };
+    let (id, query) = asked(&mut w);
+    let ServiceQuery::Screen(subject) = query else { panic!("{query:?}") };
     assert_eq!((&*subject.trunk, &*subject.caller), ("pbx", "+4989555"));
     assert_eq!((&*subject.called, &*subject.caller_name), ("+4930123", "Alice"));
     let identity =
@@ -158,7 +159,7 @@ fn an_emergency_call_waits_for_nobody() {
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite.replacen("sip:+4930123@10.0.0.9", "urn:service:sos", 1));
     w.expect(Who::B, "INVITE");
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
 }
 
 #[test]
@@ -168,8 +169,8 @@ fn an_application_chooses_the_targets_of_a_route_or_leaves_the_route_as_it_is() 
         settings.control = Some("crm".into());
         let mut w = settings.begin();
         w.a_invites(&sdp(SDP_A));
-        let (id, question) = asked(&mut w);
-        let Question::Control { application, route, .. } = question else { panic!("{question:?}") };
+        let (id, query) = asked(&mut w);
+        let ServiceQuery::Control { application, route, .. } = query else { panic!("{query:?}") };
         assert_eq!((&*application, &*route), ("crm", "out"));
         (w, id)
     };

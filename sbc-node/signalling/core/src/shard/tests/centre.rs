@@ -12,7 +12,7 @@ use super::switchboard::Lines;
 use super::world::*;
 use crate::call_id::CallId;
 use crate::contract::{
-    CallState, CallSummary, Cdr, Command, ComponentOrder, GroupChange, HandOverRound, Input,
+    CallState, CallSummary, Cdr, Command, ComponentCommand, GroupChange, HandOverRound, Input,
     MediaReport, ShardCore,
 };
 use crate::media::{Digit, Play, Side};
@@ -104,12 +104,12 @@ impl Centre {
         match output {
             Output::Write(write) => {
                 self.rows.write(0, write);
-                w.for_queues.push(QueueInput::Rows(self.rows.news(0)));
+                w.for_queues.push(QueueInput::Rows(self.rows.updates(0)));
             }
-            Output::Order(call, order) => {
-                w.order(ComponentOrder::Queue(CallId(call.0), order));
+            Output::Command(call, order) => {
+                w.order(ComponentCommand::Queue(CallId(call.0), order));
             }
-            Output::Sign(sign) => w.order(ComponentOrder::Sign(sign)),
+            Output::Sign(sign) => w.order(ComponentCommand::Sign(sign)),
             Output::Event(_) => {}
         }
     }

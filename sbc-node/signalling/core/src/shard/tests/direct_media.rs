@@ -46,11 +46,11 @@ fn accepts(w: &mut World, who: Who, sdp: &str) -> String {
 }
 
 /// Another node goes on with the call. It repeats the 2xx, because it knows of no ACK.
-fn heir_of(w: &World, call: &UpCall, settings: Settings) -> World {
-    let mut heir = take_over(settings, w.records.last().unwrap());
-    heir.expect(Who::A, "200");
-    a_acks(&mut heir, &call.ok);
-    heir
+fn successor_of(w: &World, call: &UpCall, settings: Settings) -> World {
+    let mut successor = take_over(settings, w.records.last().unwrap());
+    successor.expect(Who::A, "200");
+    a_acks(&mut successor, &call.ok);
+    successor
 }
 
 fn both_accept(w: &mut World) -> [String; 2] {
@@ -88,7 +88,7 @@ fn the_media_comes_back_for_an_application_also_after_a_takeover() {
     let mut w = zoned("lan", "lan").begin();
     let call = direct_call(&mut w);
     let id = w.records[0].id;
-    let mut w = heir_of(&w, &call, zoned("lan", "lan"));
+    let mut w = successor_of(&w, &call, zoned("lan", "lan"));
     w.nothing(Who::A);
     let prompt = crate::contract::Prompt::Listen;
     w.control(id, &Control::Prompt(Side::A, prompt)).unwrap();
@@ -101,11 +101,11 @@ fn a_takeover_by_re_invite_keeps_the_media_direct_while_the_zone_lasts() {
     let mut w = zoned("lan", "lan").begin();
     let call = direct_call(&mut w);
     let record = Box::new(w.records.last().unwrap().clone());
-    let mut heir = Settings { seed: 2, ..zoned("lan", "lan") }.begin();
-    heir.input(Input::Adopt { record, mode: AdoptMode::Reinvite });
-    assert_eq!(both_accept(&mut heir), [OF_B, OF_A]);
-    heir.nothing(Who::A);
+    let mut successor = Settings { seed: 2, ..zoned("lan", "lan") }.begin();
+    successor.input(Input::Adopt { record, mode: AdoptMode::Reinvite });
+    assert_eq!(both_accept(&mut successor), [OF_B, OF_A]);
+    successor.nothing(Who::A);
 
-    let mut heir = heir_of(&w, &call, Settings::new());
-    assert_eq!(both_accept(&mut heir), Side::BOTH.map(|side| relay_port(&heir, side)));
+    let mut successor = successor_of(&w, &call, Settings::new());
+    assert_eq!(both_accept(&mut successor), Side::BOTH.map(|side| relay_port(&successor, side)));
 }

@@ -57,8 +57,8 @@ fn only_a_trusted_callee_lets_the_caller_talk_before_the_answer() {
         w.answer(Who::B, &invite, 183, "b", &(header(of_callee) + &audio(Who::B, "8", "")));
         assert_eq!((&*request(&w.expect(Who::A, "183")), heard(&w)), (passed, flows), "{case}");
 
-        let mut heir = take_over(settings(is_trusted, mode), w.records.last().unwrap());
-        for w in [&mut w, &mut heir] {
+        let mut successor = take_over(settings(is_trusted, mode), w.records.last().unwrap());
+        for w in [&mut w, &mut successor] {
             assert_eq!(heard(w), flows, "{case}");
             w.answer(Who::B, &invite, 200, "b", &audio(Who::B, "8", ""));
             assert_eq!(heard(w), [true, true], "{case}");

@@ -24,7 +24,7 @@ fn only_the_number_or_urn_makes_the_call_of_a_phone_an_emergency() {
     {
         let mut h = prepaid();
         A100.sends(&mut h.w, "INVITE", uri, &format!("{ESNET}{}", sdp(SDP_A)));
-        assert_eq!(h.w.questions.is_empty(), is_emergency, "{uri}");
+        assert_eq!(h.w.service_queries.is_empty(), is_emergency, "{uri}");
         let is_marked = h.carrier_got().map(|invite| invite.has(HeaderName::ResourcePriority));
         assert_eq!(is_marked, is_emergency.then_some(true), "{uri}\n{}", h.w.ladder);
     }
@@ -35,11 +35,11 @@ fn the_mark_does_not_exempt_the_target_of_a_forwarding_or_a_transfer() {
     let mut h = prepaid();
     h.set(A100, UserSettings { always: Some("+1900555".into()), ..Default::default() });
     h.carrier_calls(A100, ESNET);
-    assert!(h.carrier_got().is_none() && h.w.questions.len() == 1, "{}", h.w.ladder);
+    assert!(h.carrier_got().is_none() && h.w.service_queries.len() == 1, "{}", h.w.ladder);
 
     let mut h = prepaid();
     h.causes(A100, Cause::Transfer, "sip:+1900555@a.example?Resource-Priority=esnet.0");
-    assert!(h.carrier_got().is_none() && h.w.questions.len() == 1, "{}", h.w.ladder);
+    assert!(h.carrier_got().is_none() && h.w.service_queries.len() == 1, "{}", h.w.ladder);
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn shard(number: u32) -> World {
     let mut settings = Settings::new();
     settings.seed = 1 + u8::try_from(number).unwrap();
     let mut w = settings.begin();
-    w.core.set_place(number, 2);
+    w.core.set_shard_index(number, 2);
     w
 }
 
@@ -34,11 +34,11 @@ fn second_call(w: &mut World, call_id: &str) -> UpCall {
     UpCall { invite, ok }
 }
 
-/// Takes the question of one shard to the other, and the answer back.
+/// Takes the query of one shard to the other, and the answer back.
 fn ask(asking: &mut World, asked: &mut World) {
-    let (to, question) = asking.shards.remove(0);
+    let (to, query) = asking.shards.remove(0);
     assert_eq!(to, 1);
-    asked.input(question);
+    asked.input(query);
     let (to, answer) = asked.shards.remove(0);
     assert_eq!(to, 0);
     asking.input(answer);
@@ -96,7 +96,7 @@ fn a_transfer_to_a_call_that_the_other_shard_does_not_know_is_481() {
 }
 
 #[test]
-fn a_question_without_an_answer_holds_a_request_for_a_second() {
+fn a_query_without_an_answer_holds_a_request_for_a_second() {
     let mut w = shard(0);
     let rest = format!("Replaces: {};to-tag=1;from-tag=2\n{}", call_id_of(1), sdp(SDP_A));
     w.a_invites(&rest);
@@ -105,8 +105,8 @@ fn a_question_without_an_answer_holds_a_request_for_a_second() {
     w.ms(200);
     w.expect(Who::A, "481");
     // The INVITE has been refused by the time the answer comes.
-    let (_, question) = w.shards.remove(0);
-    let Input::FindDialog { id, name, .. } = question else { panic!("{question:?}") };
+    let (_, query) = w.shards.remove(0);
+    let Input::FindDialog { id, name, .. } = query else { panic!("{query:?}") };
     w.input(Input::DialogFound { id, name, found: None });
     w.nothing(Who::A);
     w.assert_clean();

@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::users;
 use super::world::*;
-use crate::contract::{ComponentOrder, Config, Control, Dial, Input, ShardCore};
+use crate::contract::{ComponentCommand, Config, Control, Dial, Input, ShardCore};
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::fixtures;
 use crate::media::Side;
-use crate::queues::{Address, Queue, QueueOrder, QueueOutcome, QueuePlan, RingGroup, RingOrder};
+use crate::queues::{Address, Queue, QueueCommand, QueueOutcome, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::{User, UserSettings, Users};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, Transfers, UserMatch};
 use crate::sip::{HeaderName, Message};
@@ -375,8 +375,8 @@ impl Hoster {
                 _ => (None, QueueOutcome::Timeout),
             };
             let call = self.w.core.calls().next().unwrap().id;
-            let order = QueueOrder::Call { serial: 1, to, ring, outcome };
-            self.w.order(ComponentOrder::Queue(call, order));
+            let order = QueueCommand::Call { serial: 1, to, ring, outcome };
+            self.w.order(ComponentCommand::Queue(call, order));
         }
     }
 

@@ -486,13 +486,13 @@ fn a_record_gives_another_node_the_protection_of_the_packets() {
         Keys::Dtls { agreed, .. } => agreed.is_some(),
         _ => false,
     };
-    let [a, b] = &sbc_b2bua::standby_orders(&lost_call().0).remove(0).protections;
+    let [a, b] = &sbc_b2bua::standby_settings(&lost_call().0).remove(0).protections;
     assert!(agreed(a), "{a:?}");
     assert!(matches!(b.keys, Keys::Sdes(_)), "{b:?}");
     let mut w = World::new();
     let invite = call(&mut w, &sdes(KEY));
     answered(&mut w, invite, &sdes(OTHER_KEY));
-    assert_eq!(sbc_b2bua::standby_orders(&w.records[0]), [Default::default()]);
+    assert_eq!(sbc_b2bua::standby_settings(&w.records[0]), [Default::default()]);
 }
 
 #[test]

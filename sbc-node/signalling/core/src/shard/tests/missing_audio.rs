@@ -32,7 +32,7 @@ fn missing_after(ms: u64, offered: &str, answered: &str) -> Vec<String> {
 fn counters_that_the_kernel_or_a_dead_node_may_hold_are_no_missing_audio() {
     let in_kernel = |ms| {
         let mut cdr = cdr_after(ms, "sendrecv", "sendrecv");
-        cdr.media[0].a.way = "kernel";
+        cdr.media[0].a.backend = "kernel";
         missing(&cdr)
     };
     assert_eq!(in_kernel(5_000), ["one"]);

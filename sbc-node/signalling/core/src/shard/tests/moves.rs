@@ -451,7 +451,7 @@ fn a_call_that_waits_for_a_look_up_moves_if_that_ends_in_time() {
         let consulting = Arc::new(Consulting { screened: pbx(), verified: pbx() });
         let mut w = node_with(1, Settings { consulting, ..Settings::new() });
         users::call(&mut w);
-        let (id, _) = w.questions.pop_front().unwrap();
+        let (id, _) = w.service_queries.pop_front().unwrap();
         assert_eq!(w.hand_over(Patient), 1);
         w.input(Input::Command(Command::Drain(true)));
         if !in_time {

@@ -128,19 +128,19 @@ fn rfc4975_8_4_after_a_takeover_both_peers_get_a_new_path() {
     let mut w = relaying(Settings::new());
     let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", ""));
     let call = answer(&mut w, invite, &chat(Who::B, "TCP/MSRP", ""));
-    let mut heir = relaying(Settings { seed: 2, ..Settings::new() });
+    let mut successor = relaying(Settings { seed: 2, ..Settings::new() });
     let record = Box::new(w.records.last().unwrap().clone());
-    heir.input(Input::Adopt { record, mode: AdoptMode::Address });
-    heir.expect(Who::A, "200");
-    a_acks(&mut heir, &call.ok);
+    successor.input(Input::Adopt { record, mode: AdoptMode::Address });
+    successor.expect(Who::A, "200");
+    a_acks(&mut successor, &call.ok);
     for (who, side, former) in [(Who::A, Side::A, &call.ok), (Who::B, Side::B, &call.invite)] {
-        heir.until(who);
-        let again = heir.expect(who, "INVITE");
+        successor.until(who);
+        let again = successor.expect(who, "INVITE");
         assert_ne!(end(&again).session_id(), end(former).session_id());
-        let listening = order(&heir, side).unwrap();
+        let listening = order(&successor, side).unwrap();
         assert_eq!((listening.uri, listening.peer), (end(&again).path, None));
-        heir.answer(who, &again, 200, "", &chat(who, "TCP/MSRP", "a=setup:passive\n"));
-        assert!(connects_to(&heir, side).is_some());
+        successor.answer(who, &again, 200, "", &chat(who, "TCP/MSRP", "a=setup:passive\n"));
+        assert!(connects_to(&successor, side).is_some());
     }
 }
 

@@ -343,7 +343,7 @@ fn dtmf_is_translated_on_the_next_node_too() {
     let live = Side::BOTH.map(|side| processing(&w, side));
     assert_eq!(live.each_ref().map(|side| side.events.unwrap().clock_hz), [48_000, 8_000]);
     let record = w.records.last().unwrap();
-    let standby = sbc_b2bua::standby_orders(record).remove(0);
+    let standby = sbc_b2bua::standby_settings(record).remove(0);
     assert!(standby.converts() && standby.processings == live);
     let w = take_over(Settings::new(), record);
     assert_eq!(Side::BOTH.map(|side| processing(&w, side)), live);

@@ -31,8 +31,8 @@ fn national_invite(w: &mut World, rest: &str) -> String {
 }
 
 fn subject(w: &mut World) -> (crate::contract::ResolveId, Subject) {
-    match w.questions.pop_front() {
-        Some((id, Question::Screen(subject))) => (id, subject),
+    match w.service_queries.pop_front() {
+        Some((id, ServiceQuery::Screen(subject))) => (id, subject),
         other => panic!("{other:?}\n{}", w.ladder),
     }
 }
@@ -101,7 +101,7 @@ fn an_emergency_number_stays_one_after_its_translation() {
     let text = national_invite(&mut w, "").replacen("sip:030123@", "sip:112@", 1);
     w.says(Who::A, &text);
     w.expect(Who::B, "INVITE sip:+4930112@");
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
 }
 
 #[test]

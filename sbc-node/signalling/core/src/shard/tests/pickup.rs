@@ -8,7 +8,7 @@ use super::hoster::*;
 use super::recording::{KEY, file, text};
 use super::screening::rule;
 use super::world::*;
-use crate::consult::{Decision, Question, Reply};
+use crate::consult::{Decision, Reply, ServiceQuery};
 use crate::contract::{AdoptMode, Command, EndCause, EndedBy, Input, PickupStep, ShardCore};
 use crate::guard::OverLimit;
 use crate::media::{Keys, Side};
@@ -42,7 +42,7 @@ impl Pair {
             let node = (place == Place::Node).then_some(number.into());
             let mut h = Hoster::begin(Settings { seed: number + 1, node, ..settings() });
             if place == Place::Shard {
-                h.w.core.set_place(number.into(), 2);
+                h.w.core.set_shard_index(number.into(), 2);
             }
             h
         });
@@ -320,7 +320,8 @@ fn a_pickup_passes_the_routes_application_and_limits_of_a_call_to_the_user() {
         prepaid.routes[2].control = Some("credit".into());
         let (mut h, _) = ringing(prepaid);
         picks(&mut h, SDP_B);
-        let Some((id, Question::Control { subject, .. })) = h.w.questions.pop_front() else {
+        let Some((id, ServiceQuery::Control { subject, .. })) = h.w.service_queries.pop_front()
+        else {
             panic!("nobody is asked");
         };
         assert_eq!((subject.user.as_deref(), &*subject.called), (Some(A100.0), "101"));
@@ -487,13 +488,13 @@ fn rfc3264_6_each_side_keeps_the_place_of_its_audio() {
         in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
         in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
 
-        let mut heir = Hoster::begin(office());
+        let mut successor = Hoster::begin(office());
         let record = Box::new(h.w.records.pop().unwrap());
-        heir.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+        successor.w.input(Input::Adopt { record, mode: AdoptMode::Address });
         let [of_caller, of_picker] = [of_caller, of_picker].map(|line| line.replace("30000", "0"));
         let moved = sdp(&after(&of_caller, &SDP_A.replace("40000", "40002")));
         let moved = format!("Contact: <sip:carrier@10.0.0.1>\n{moved}");
-        for w in [&mut h.w, &mut heir.w] {
+        for w in [&mut h.w, &mut successor.w] {
             in_dialog(w, Who::A, &for_caller, "INVITE", &moved);
             let again = last(w, Who::B, Message::is_request);
             w.answer(Who::B, &again, 200, "", &sdp(&after(&of_picker, SDP_B)));
@@ -533,18 +534,18 @@ fn recording_blf_and_a_takeover_follow_the_picker() {
     let (mut h, _) = ringing(settings());
     assert_eq!(picks(&mut h, SDP_B), Some(200));
     let for_picker = ok(&h.w, Who::B);
-    let mut heir = Hoster::begin(settings());
+    let mut successor = Hoster::begin(settings());
     let record = Box::new(h.w.records.pop().unwrap());
-    heir.w.input(Input::Adopt { record, mode: AdoptMode::Address });
-    for h in [&mut h, &mut heir] {
+    successor.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    for h in [&mut h, &mut successor] {
         assert!(file(&h.w).is_some());
         let shown = blf(h, A100.0);
         assert!(shown.contains("confirmed") && shown.contains("+4989555"), "{shown}");
         let shown = blf(h, A101.0);
         assert!(!shown.contains("confirmed") && !shown.contains("early"), "{shown}");
     }
-    in_dialog(&mut heir.w, Who::B, &for_picker, "BYE", "");
-    assert_eq!(count(&heir.w, Who::A, &Method::Bye), 1, "{}", heir.w.ladder);
+    in_dialog(&mut successor.w, Who::B, &for_picker, "BYE", "");
+    assert_eq!(count(&successor.w, Who::A, &Method::Bye), 1, "{}", successor.w.ladder);
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn rfc4733_a_browser_with_opus_sends_digits_to_a_phone_that_counts_at_8_khz() {
     a_acks(&mut w, &ok);
     w.expect(Who::B, "ACK");
     // Another node translates them, too.
-    assert!(sbc_b2bua::standby_orders(w.records.last().unwrap())[0].converts());
+    assert!(sbc_b2bua::standby_settings(w.records.last().unwrap())[0].converts());
     hang_up(&mut w, &UpCall { invite, ok });
 }
 

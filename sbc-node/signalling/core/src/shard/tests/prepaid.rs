@@ -6,10 +6,10 @@ use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::hoster::{A100, A102, B100, Cause, Hoster, hoster};
 use super::world::*;
 use crate::call_id::CallId;
-use crate::consult::{Charge, Payer, Question, Reply};
+use crate::consult::{Charge, Payer, Reply, ServiceQuery};
 use crate::contract::{
-    AdoptMode, CallEnd, ChargedCall, Command, ComponentOrder, EndCause, EndedBy, Input, ShardCore,
-    WallClock, WatchReport,
+    AdoptMode, CallEnd, ChargedCall, Command, ComponentCommand, EndCause, EndedBy, Input,
+    ShardCore, WallClock, WatchReport,
 };
 use crate::routing::{Assignment, Field, Redirects, Transfers, Translation};
 use crate::user_id::UserId;
@@ -20,12 +20,12 @@ fn prepaid_caller() -> World {
     settings.begin()
 }
 
-/// Answers the one question that is open, and returns its charge.
+/// Answers the one query that is open, and returns its charge.
 fn credit(w: &mut World, result: Result<(), u16>) -> Charge {
-    let Some((id, Question::Credit(subject))) = w.questions.pop_front() else {
+    let Some((id, ServiceQuery::Credit(subject))) = w.service_queries.pop_front() else {
         panic!("{}", w.ladder)
     };
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
     w.input(Input::Answered { id, reply: Reply::Credited(result) });
     subject
 }
@@ -70,7 +70,7 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     let ok = w.expect(Who::A, "200");
     super::basic::a_acks(&mut w, &ok);
     w.expect(Who::C, "ACK");
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
     let [(_, up)] = &reported(&mut w)[..] else { panic!("one report of the answer") };
     let (answered_ms, [_, b]) = up.answered.clone().unwrap();
     assert_eq!(&*b, invite.from_tag());
@@ -78,7 +78,7 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     assert_eq!(up.outgoing_trunk.as_deref(), Some("two"));
 
     w.ms(70);
-    w.order(ComponentOrder::NoCredit(subject.id));
+    w.order(ComponentCommand::NoCredit(subject.id));
     w.expect(Who::A, "BYE");
     w.expect(Who::C, "BYE");
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::NoCredit));
@@ -114,7 +114,7 @@ fn a_call_without_credit_is_refused_unless_it_is_an_emergency_call() {
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite.replacen("sip:+4930123@10.0.0.9", "urn:service:sos", 1));
     w.expect(Who::B, "INVITE");
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
 }
 
 #[test]
@@ -232,8 +232,8 @@ fn a_trunk_pays_for_its_redirection_unless_the_call_goes_back_to_its_route() {
         w.answer(who, &invite, 503, "failed", "");
         w.expect(who, "ACK");
     }
-    let (id, question) = w.questions.pop_front().unwrap();
-    assert_eq!(question, Question::CreditUnused(Charge { description: None, ..paid }));
+    let (id, query) = w.service_queries.pop_front().unwrap();
+    assert_eq!(query, ServiceQuery::CreditUnused(Charge { description: None, ..paid }));
     w.input(Input::Answered { id, reply: Reply::Credited(Ok(())) });
     assert!(w.expect(Who::C, "INVITE").request_uri().unwrap().user() == Some("+4930123"));
 }

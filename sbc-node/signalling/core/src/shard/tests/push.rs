@@ -11,7 +11,7 @@ use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::cache::{cache_settings, grant, resolve};
 use super::presence::{office, says};
 use super::world::*;
-use crate::consult::{Question, Reply, Wake, WakeReason};
+use crate::consult::{Reply, ServiceQuery, Wake, WakeReason};
 use crate::contract::{Command, Input, ResolveId, ShardCore};
 use crate::net::{ConnId, Flow, Transport};
 use crate::presence::Policy;
@@ -69,8 +69,8 @@ Contact: {contact}
 
 /// The notification that the operator's server gets.
 fn pushed(w: &mut World) -> (ResolveId, Wake) {
-    match w.questions.pop_front() {
-        Some((id, Question::Push(wake))) => (id, wake),
+    match w.service_queries.pop_front() {
+        Some((id, ServiceQuery::Push(wake))) => (id, wake),
         other => panic!("{other:?}\n{}", w.ladder),
     }
 }
@@ -108,7 +108,7 @@ fn rfc8599_a_call_wakes_a_phone_once_and_rings_when_it_registers() {
     w.input(Input::Answered { id, reply: Reply::Pushed(true) });
     w.ms(2_000);
     expect_ringing(&mut w);
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
     assert_eq!(register(&mut w, 2, PUSH).status(), Some(200));
     settle(&mut w);
     let invite = w.expect(Who::B, "INVITE sip:bob@10.9.9.9:2");
@@ -209,13 +209,13 @@ fn rfc8599_5_5_a_phone_is_woken_once_before_its_registration_ends() {
         register(&mut w, conn, PUSH);
         w.input(Input::ConnClosed { flow: flow(conn) });
         w.ms(3_470_000);
-        assert!(w.questions.is_empty());
+        assert!(w.service_queries.is_empty());
         w.ms(10_000);
         let (id, wake) = pushed(&mut w);
         assert_eq!((wake.reason, &*wake.target.device), (WakeReason::Refresh, "00fc13adff"));
         w.input(Input::Answered { id, reply: Reply::Pushed(true) });
         w.ms(100_000);
-        assert!(w.questions.is_empty());
+        assert!(w.service_queries.is_empty());
     }
 }
 
@@ -225,7 +225,7 @@ fn a_notification_for_a_refresh_is_repeated_while_the_server_fails() {
     register(&mut w, 1, PUSH);
     w.ms(3_480_000);
     let mut sent = 0;
-    while let Some((id, _)) = w.questions.pop_front() {
+    while let Some((id, _)) = w.service_queries.pop_front() {
         sent += 1;
         w.input(Input::Answered { id, reply: Reply::Pushed(false) });
         w.ms(16_000);
@@ -234,21 +234,21 @@ fn a_notification_for_a_refresh_is_repeated_while_the_server_fails() {
 }
 
 #[test]
-fn of_the_other_nodes_only_the_heir_wakes_a_phone_for_a_refresh() {
+fn of_the_other_nodes_only_the_successor_wakes_a_phone_for_a_refresh() {
     let mut first = with_push().begin();
     register(&mut first, 1, PUSH);
     let record = &first.aors[0].bindings[0];
-    for is_heir in [false, true] {
+    for is_successor in [false, true] {
         let mut w = with_push().begin();
         // Each change in the cluster brings the record again.
         for round in 0..36 {
-            let keeper = is_heir && round > 3;
+            let keeper = is_successor && round > 3;
             let bindings = vec![ReplicatedBinding { record: record.clone(), ours: false, keeper }];
             let state = AorState { aor: "bob@example.com".into(), bindings, deleted: Vec::new() };
             w.input(Input::Bindings(Box::new(state)));
             w.ms(100_000);
         }
-        assert_eq!(w.questions.len(), usize::from(is_heir));
+        assert_eq!(w.service_queries.len(), usize::from(is_successor));
     }
 }
 
@@ -259,7 +259,7 @@ fn call_silent_phone(w: &mut World) -> Message {
     let invite = w.expect(Who::B, "INVITE");
     w.ms(1_900);
     settle(w);
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
     w.ms(200);
     settle(w);
     let (id, wake) = pushed(w);
@@ -323,7 +323,7 @@ fn a_call_wakes_a_silent_phone_only_once() {
         w.ms(10_100);
         settle(&mut w);
         w.expect(Who::A, status);
-        assert!(w.questions.is_empty());
+        assert!(w.service_queries.is_empty());
     }
 }
 

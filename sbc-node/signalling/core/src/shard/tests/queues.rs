@@ -247,7 +247,7 @@ fn an_agent_is_freed_that_has_answered_a_transferor_whose_place_is_gone() {
         succeeds: Some(CallRef(wait.0)),
         parker: None,
         takeovers: 0,
-        wish: None,
+        caller_request: None,
         is_free: false,
         failed: None,
     };

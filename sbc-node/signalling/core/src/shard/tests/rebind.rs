@@ -303,7 +303,7 @@ CSeq: 1 OPTIONS
 fn two_shards(record: &ReplicatedCall) -> [World; 2] {
     let mut shards = [survivor(false), survivor(false)];
     for (place, w) in (0..).zip(&mut shards) {
-        w.core.set_place(place, 2);
+        w.core.set_shard_index(place, 2);
         w.only_conn = Some(ConnId(9));
     }
     adopt(&mut shards[0], record, AdoptMode::Address);
@@ -441,7 +441,7 @@ fn a_lost_leg_takes_no_connection_at_the_address_of_another_group() {
         let mut settings = Settings::new();
         (settings.seed, settings.tcp, settings.second_group) = (2, true, true);
         let mut w = settings.begin();
-        w.core.set_place(0, 2);
+        w.core.set_shard_index(0, 2);
         w.only_conn = Some(ConnId(9));
         adopt(&mut w, &record, AdoptMode::Address);
         a_hangs_up(&mut w, &call);

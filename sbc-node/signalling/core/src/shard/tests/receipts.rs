@@ -59,12 +59,12 @@ fn a_receipt_reaches_its_sender_and_not_the_user_with_the_number() {
         phone.sends_as(&mut h.w, &from, "MESSAGE", "tel:+4915100001", &rest);
         let path = return_path(&h.w);
         // Another node gets the receipt.
-        let mut heir = with_gateway();
-        gateway_reports(&mut heir.w, &path);
+        let mut successor = with_gateway();
+        gateway_reports(&mut successor.w, &path);
         assert!(
-            phone.got(&heir.w).is_some() && A100.got(&heir.w).is_none(),
+            phone.got(&successor.w).is_some() && A100.got(&successor.w).is_none(),
             "{path}\n{}",
-            heir.w.ladder
+            successor.w.ladder
         );
     }
 }

@@ -127,7 +127,7 @@ fn a_route_records_also_where_its_application_sends_the_call() {
     settings.control = Some("crm".into());
     let mut w = settings.begin();
     w.a_invites(&sdp(SDP_A));
-    let (id, _) = w.questions.pop_front().unwrap();
+    let (id, _) = w.service_queries.pop_front().unwrap();
     let decision =
         Decision::Route(vec![Destination { to: "two".into(), ..Destination::default() }]);
     w.input(Input::Answered { id, reply: Reply::Controlled(decision) });

@@ -220,7 +220,7 @@ fn rfc4694_npdi_says_that_the_look_up_has_answered() {
         settings.consulting = Arc::new(Consulting { screened, ..Consulting::default() });
         let mut w = settings.begin();
         calls(&mut w, uri, "");
-        let (id, _) = w.questions.pop_front().unwrap();
+        let (id, _) = w.service_queries.pop_front().unwrap();
         let routing_number = found.map(Into::into);
         let findings =
             Findings { routing_number, is_portability_known: is_known, ..Findings::default() };
@@ -268,7 +268,7 @@ fn the_targets_of_an_application_are_redirected_to_as_well() {
     settings.routes[0].control = Some("app".into());
     let mut w = settings.begin();
     calls(&mut w, DIALLED, "");
-    let (id, _) = w.questions.pop_front().unwrap();
+    let (id, _) = w.service_queries.pop_front().unwrap();
     let chosen = vec![Destination { to: "two".into(), ..Destination::default() }];
     w.input(Input::Answered { id, reply: Reply::Controlled(Decision::Route(chosen)) });
     assert_eq!(contacts(&w.expect(Who::A, "302")), ["<sip:+4930123@192.0.2.2:5060>;q=1.0"]);

@@ -220,7 +220,7 @@ fn a_watcher_sees_the_contacts_at_another_node() {
 }
 
 #[test]
-fn the_heir_of_a_subscription_reports_the_contacts_that_died_with_its_node() {
+fn the_successor_of_a_subscription_reports_the_contacts_that_died_with_its_node() {
     let (mut first, mut second) = (node(1), node(2));
     registers(&mut first, 1, DESK, 600);
     registers(&mut first, 2, APP, 600);

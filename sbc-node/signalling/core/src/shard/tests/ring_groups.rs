@@ -6,7 +6,7 @@ use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::consult::Question;
+use crate::consult::ServiceQuery;
 use crate::contract::{Command, GroupChange, HandOverRound, Input, ShardCore};
 use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
@@ -213,9 +213,9 @@ fn a_group_on_a_prepaid_trunk_pays_only_for_a_member_in_another_network() {
     let mut c = Centre::begin_with(settings, Services { groups, ..Services::default() });
     c.caller("500");
     c.responds(A100, 180);
-    assert!(c.h.w.questions.is_empty());
+    assert!(c.h.w.service_queries.is_empty());
     c.wait_s(11);
-    let Some((_, Question::Credit(asked))) = c.h.w.questions.pop_front() else {
+    let Some((_, ServiceQuery::Credit(asked))) = c.h.w.service_queries.pop_front() else {
         panic!("no question")
     };
     assert_eq!(

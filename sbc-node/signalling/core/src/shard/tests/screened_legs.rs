@@ -35,12 +35,12 @@ fn trunks(action: ScreenAction, seed: u8) -> Settings {
 }
 
 /// The node that has taken over the call of `w`.
-fn heir(w: &World, settings: Settings) -> World {
+fn successor(w: &World, settings: Settings) -> World {
     // The answer is too old for its 2xx to be repeated.
     let record = ReplicatedCall { answered_ms: 0, ..w.records.last().unwrap().clone() };
-    let mut heir = settings.begin();
-    heir.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
-    heir
+    let mut successor = settings.begin();
+    successor.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    successor
 }
 
 #[track_caller]
@@ -118,7 +118,7 @@ fn the_target_of_a_transfer_sees_the_screened_name_also_after_a_takeover() {
     for (action, shown) in [(Replace, REPLACEMENT), (Withhold, "anonymous")] {
         let mut first = trunks(action.clone(), 1).begin();
         set_up(&mut first, CLAIMS, "");
-        for mut w in [heir(&first, trunks(action, 2)), first] {
+        for mut w in [successor(&first, trunks(action, 2)), first] {
             assert_eq!(from_user(&connect(&mut w)), shown);
             assert_hidden(&w, Who::B, SCREENED);
         }
@@ -131,7 +131,7 @@ fn the_number_is_withheld_by_a_node_whose_trunk_has_no_caller_id() {
     set_up(&mut first, "", "");
     let mut settings = trunks(Replace, 2);
     settings.pbx.caller_id = None;
-    assert_eq!(from_user(&connect(&mut heir(&first, settings))), "anonymous");
+    assert_eq!(from_user(&connect(&mut successor(&first, settings))), "anonymous");
 }
 
 #[test]

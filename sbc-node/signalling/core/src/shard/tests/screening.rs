@@ -8,7 +8,7 @@ use super::basic::*;
 use super::hoster::{A100, B100, Hoster, hoster};
 use super::network_blocked::REASON;
 use super::world::*;
-use crate::consult::{Consulting, Findings, Question, Reply, Verified};
+use crate::consult::{Consulting, Findings, Reply, ServiceQuery, Verified};
 use crate::contract::{Input, ShardCore};
 use crate::routing::ScreenAction::{Block, Count, Pass, Refuse, Replace, Withhold};
 use crate::routing::{
@@ -237,7 +237,7 @@ fn only_the_numbers_that_a_rule_is_about_are_looked_up_and_a_failed_lookup_stops
         call(with(rules.clone()), "+33123456", "").expect(Who::B, "INVITE");
         for (found, passes) in [(Some(true), true), (Some(false), false), (None, true)] {
             let mut w = call(with(rules.clone()), "+4917155", "");
-            let (id, Question::Screen(subject)) = w.questions.pop_front().unwrap() else {
+            let (id, ServiceQuery::Screen(subject)) = w.service_queries.pop_front().unwrap() else {
                 panic!()
             };
             let [wanted] = &subject.lookups[..] else { panic!("{subject:?}") };
@@ -269,7 +269,7 @@ fn rules_see_the_verification_and_the_cdr_has_its_result() {
         let pbx = || ["pbx".into()].into_iter().collect();
         let consulting = Arc::new(Consulting { screened: pbx(), verified: pbx() });
         let mut w = call(Settings { consulting, ..with(rules.clone()) }, "+4989555", "");
-        let (id, _) = w.questions.pop_front().unwrap();
+        let (id, _) = w.service_queries.pop_front().unwrap();
         let identity = Some(Verified { verstat, attestation, ..Default::default() });
         w.input(Input::Answered {
             id,

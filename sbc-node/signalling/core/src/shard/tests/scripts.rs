@@ -9,7 +9,7 @@ use sbc_base::secret::Secret;
 use super::basic::*;
 use super::transfer::CHALLENGE;
 use super::world::*;
-use crate::consult::{Decision, Destination, LookUp, Question, Reply};
+use crate::consult::{Decision, Destination, LookUp, Reply, ServiceQuery};
 use crate::contract::{Input, ShardCore};
 use crate::routing::Credential;
 use crate::rules::{Name, Part};
@@ -204,8 +204,8 @@ fn a_call_waits_while_the_script_looks_something_up() {
         _ => GO,
     });
     w.a_invites(&sdp(SDP_A));
-    let (id, question) = w.questions.pop_front().unwrap();
-    assert_eq!(question, Question::LookUp(LookUp { name: "blocked".into(), arguments: vec![] }));
+    let (id, query) = w.service_queries.pop_front().unwrap();
+    assert_eq!(query, ServiceQuery::LookUp(LookUp { name: "blocked".into(), arguments: vec![] }));
     w.input(Input::Answered { id, reply: Reply::Found(Ok(Some("spam".into()))) });
     w.expect(Who::A, "403 spam");
     w.assert_clean();
@@ -332,7 +332,7 @@ fn a_script_looks_something_up_after_a_failure() {
         let invite = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &invite, 486, "b", "");
         w.expect(Who::B, "ACK");
-        let (id, _) = w.questions.pop_front().unwrap();
+        let (id, _) = w.service_queries.pop_front().unwrap();
         w.nothing(Who::C);
         (w, id, text)
     };
@@ -341,7 +341,7 @@ fn a_script_looks_something_up_after_a_failure() {
     let invite = w.expect(Who::C, "INVITE");
     w.answer(Who::C, &invite, 404, "c", "");
     w.expect(Who::C, "ACK");
-    let (id, _) = w.questions.pop_front().unwrap();
+    let (id, _) = w.service_queries.pop_front().unwrap();
     w.input(Input::Answered { id, reply: Reply::Found(Ok(None)) });
     w.expect(Who::A, "486");
     assert_eq!(&*w.cdrs[0].billing.fields["failed"], "two");

@@ -164,7 +164,7 @@ fn targets_that_ring_together_each_wait_for_their_capacity() {
     settings.two.limits = calls(1);
     let mut w = in_cluster(settings);
     call(&mut w, 1);
-    let (id, _) = w.questions.pop_front().unwrap();
+    let (id, _) = w.service_queries.pop_front().unwrap();
     let to =
         |trunk: &str| Destination { to: trunk.into(), together: true, ..Destination::default() };
     let decision = Decision::Route(vec![to("one"), to("two"), to("one")]);

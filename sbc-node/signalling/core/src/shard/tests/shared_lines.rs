@@ -96,18 +96,18 @@ impl Office {
 
     /// Another node takes over the calls and the rows.
     fn is_killed(&mut self) {
-        let mut heir = Office::with(Settings { seed: 2, ..hoster() }, Services::default());
-        heir.c.lines.rows = take(&mut self.c.lines.rows);
-        heir.c.lines.rows.rewind();
+        let mut successor = Office::with(Settings { seed: 2, ..hoster() }, Services::default());
+        successor.c.lines.rows = take(&mut self.c.lines.rows);
+        successor.c.lines.rows.rewind();
         let w = &self.c.h.w;
         for call in w.core.calls() {
             let record = Box::new(w.records.iter().rfind(|it| it.id == call.id).unwrap().clone());
-            heir.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+            successor.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
         }
         // The new requests must not repeat the Call-IDs of the earlier ones.
-        (0..1_000).for_each(|_| drop(heir.c.h.w.branch()));
-        heir.c.wait_s(5);
-        *self = heir;
+        (0..1_000).for_each(|_| drop(successor.c.h.w.branch()));
+        successor.c.wait_s(5);
+        *self = successor;
     }
 
     /// A NOTIFY follows the 200 to its SUBSCRIBE after a moment.
@@ -237,7 +237,7 @@ impl Office {
     }
 
     #[track_caller]
-    fn assert_lights(&self, expected: &[&str]) {
+    fn assert_appearances(&self, expected: &[&str]) {
         let text = self.call_info();
         let lit = text.strip_suffix("<sip:a.example>;appearance-index=*;appearance-state=idle");
         let entries = List::new(lit.unwrap());
@@ -250,7 +250,7 @@ impl Office {
 
     #[track_caller]
     fn assert_idle(&mut self) {
-        self.assert_lights(&[]);
+        self.assert_appearances(&[]);
         self.c.assert_empty();
     }
 }
@@ -262,7 +262,7 @@ fn a_seized_key_is_refused_to_the_other_phone_until_its_seizure_ends() {
     assert_eq!(ok.header(HeaderName::Expires), Some("15"));
     assert_eq!(ok.header(HeaderName::CallInfo), Some("<sip:a.example>;appearance-index=2"));
     assert!(o.state_of(FRONT, &ok).starts_with("active"));
-    o.assert_lights(&["2 seized"]);
+    o.assert_appearances(&["2 seized"]);
     assert_eq!(o.seizes(BACK, 2).status(), Some(480));
     assert_eq!(o.seizes(BACK, 3).status(), Some(480));
     assert_eq!(o.status(BACK, "SUBSCRIBE", LINE, "Event: line-seize\n"), 400);
@@ -273,13 +273,13 @@ fn a_seized_key_is_refused_to_the_other_phone_until_its_seizure_ends() {
         o.c.wait_s(10);
         o.says(&mut seizure, "SUBSCRIBE", "Event: line-seize\nExpires: 15\n");
     }
-    o.assert_lights(&["2 seized"]);
+    o.assert_appearances(&["2 seized"]);
     o.says(&mut seizure, "SUBSCRIBE", "Event: line-seize\nExpires: 0\n");
-    o.assert_lights(&[]);
+    o.assert_appearances(&[]);
 
     let ok = o.seizes(BACK, 2);
     o.c.wait_s(14);
-    o.assert_lights(&["2 seized"]);
+    o.assert_appearances(&["2 seized"]);
     o.c.wait_s(3);
     assert_eq!(o.state_of(BACK, &ok), "terminated;reason=timeout");
     o.assert_idle();
@@ -291,7 +291,7 @@ fn a_phone_that_has_restarted_seizes_its_key_again() {
     let [first, second] = [(); 2].map(|()| o.seizes(FRONT, 1));
     assert_eq!(o.state_of(FRONT, &first), "terminated;reason=noresource");
     assert!(o.state_of(FRONT, &second).starts_with("active"));
-    o.assert_lights(&["1 seized"]);
+    o.assert_appearances(&["1 seized"]);
 }
 
 #[test]
@@ -303,9 +303,9 @@ fn an_outgoing_call_takes_the_seized_key_and_shows_each_state() {
         let call_id = o.dials(FRONT, OUTSIDE, &headers);
         assert_eq!(o.invite(CARRIER).header(HeaderName::CallInfo), None);
         assert_eq!(o.state_of(FRONT, &seizure), "terminated;reason=noresource");
-        o.assert_lights(&["2 progressing"]);
+        o.assert_appearances(&["2 progressing"]);
         o.responds(CARRIER, 200);
-        o.assert_lights(&["2 active"]);
+        o.assert_appearances(&["2 active"]);
         assert!(o.call_info().contains(";appearance-uri=\"<sip:+4989777@"), "{}", o.call_info());
         assert_eq!(o.seizes(BACK, 2).status(), Some(480));
 
@@ -318,7 +318,7 @@ fn an_outgoing_call_takes_the_seized_key_and_shows_each_state() {
             (String::new(), "sendonly", "2 held"),
         ] {
             o.offers(&mut talk, &headers, direction);
-            o.assert_lights(&[light]);
+            o.assert_appearances(&[light]);
         }
         o.says(&mut talk, "BYE", "");
         o.assert_idle();
@@ -331,7 +331,7 @@ fn a_call_that_fails_frees_its_key() {
     o.seizes(FRONT, 1);
     o.dials(FRONT, OUTSIDE, &key(1, ""));
     o.responds(CARRIER, 486);
-    o.assert_lights(&[]);
+    o.assert_appearances(&[]);
     // This one is refused before it is a call.
     let seizure = o.seizes(FRONT, 1);
     let call_id = o.dials(FRONT, OUTSIDE, &format!("Require: nothing\n{}", key(1, "")));
@@ -345,7 +345,7 @@ fn a_call_without_a_seizure_leaves_the_key_of_the_other_phone_alone() {
     let mut o = Office::new();
     let seizure = o.seizes(FRONT, 1);
     o.calls_out(BACK, &key(1, ""));
-    o.assert_lights(&["1 seized", "2 active"]);
+    o.assert_appearances(&["1 seized", "2 active"]);
     assert!(o.state_of(FRONT, &seizure).starts_with("active"));
 }
 
@@ -359,10 +359,10 @@ fn all_phones_ring_at_one_key_and_a_full_line_is_busy() {
             o.invite(phone).values(HeaderName::CallInfo).map(str::to_owned).collect();
         assert_eq!(named, ["<sip:a.example>;appearance-index=2"]);
     }
-    o.assert_lights(&["1 seized", "2 alerting"]);
+    o.assert_appearances(&["1 seized", "2 alerting"]);
     o.responds(FRONT, 180);
     o.responds(BACK, 200);
-    o.assert_lights(&["1 seized", "2 active"]);
+    o.assert_appearances(&["1 seized", "2 active"]);
 
     let second = o.c.caller("100");
     assert_eq!(o.c.got(CARRIER, &second, "486").len(), 1, "{}", o.c.h.w.ladder);
@@ -382,15 +382,15 @@ fn a_call_that_nobody_answers_frees_its_key() {
     let services = Services { groups: vec![("600", group)], ..Services::default() };
     let mut o = Office::with(hoster(), services);
     let caller = o.c.caller("600");
-    o.assert_lights(&["1 alerting"]);
+    o.assert_appearances(&["1 alerting"]);
     o.c.takes(A101, &caller);
-    o.assert_lights(&[]);
+    o.assert_appearances(&[]);
 
     o.c.caller("100");
     o.responds(FRONT, 486);
-    o.assert_lights(&["1 alerting"]);
+    o.assert_appearances(&["1 alerting"]);
     o.responds(BACK, 486);
-    o.assert_lights(&[]);
+    o.assert_appearances(&[]);
 }
 
 #[test]
@@ -404,7 +404,7 @@ fn the_other_phone_takes_a_held_call_of_either_direction_also_after_a_kill() {
         if is_killed {
             o.is_killed();
         }
-        o.assert_lights(&["1 held"]);
+        o.assert_appearances(&["1 held"]);
 
         let ok = o.takes(BACK, 1);
         assert_eq!(ok.status(), Some(200), "{}", o.c.h.w.ladder);
@@ -413,13 +413,13 @@ fn the_other_phone_takes_a_held_call_of_either_direction_also_after_a_kill() {
         assert!(o.has_bye(&own) && !o.has_bye(&far), "{}", o.c.h.w.ladder);
         let resumed = o.c.got(CARRIER, far.call_id(), "INVITE").pop().unwrap();
         assert!(!String::from_utf8_lossy(resumed.body()).contains("a=sendonly"));
-        o.assert_lights(&["1 active"]);
+        o.assert_appearances(&["1 active"]);
 
         // And back again.
         let mut taken = Talk::new(BACK, ok);
         o.offers(&mut taken, &key(1, ""), "sendonly");
         let again = Talk::new(FRONT, o.takes(FRONT, 1));
-        o.assert_lights(&["1 active"]);
+        o.assert_appearances(&["1 active"]);
         o.says(&mut far, "BYE", "");
         assert_eq!(o.takes(BACK, 1).status(), Some(404));
         assert!(o.has_bye(&taken) && o.has_bye(&again));
@@ -436,10 +436,10 @@ fn a_call_that_is_held_privately_stays_so_through_a_kill() {
     o.is_killed();
     // A session refresh does not say it again.
     o.offers(&mut own, "", "sendonly");
-    o.assert_lights(&["1 held-private"]);
+    o.assert_appearances(&["1 held-private"]);
     assert_eq!(o.takes(BACK, 1).status(), Some(403));
     o.offers(&mut own, &key(1, ""), "sendrecv");
-    o.assert_lights(&["1 active"]);
+    o.assert_appearances(&["1 active"]);
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn a_kill_frees_the_keys_of_seizures_and_of_calls_that_end_with_their_node() {
     o.seizes(FRONT, 1);
     let [mut own, _] = o.calls_out(BACK, "");
     o.is_killed();
-    o.assert_lights(&["2 active"]);
+    o.assert_appearances(&["2 active"]);
     o.says(&mut own, "BYE", "");
     o.assert_idle();
 }
@@ -462,7 +462,7 @@ fn the_hold_of_the_other_party_gives_no_phone_the_call() {
     assert_eq!(hold.call_id(), Ok(own.call_id()));
     o.c.h.w.answer(FRONT, &hold, 200, "", &offer(SDP_B, "inactive"));
     o.c.settle();
-    o.assert_lights(&["1 active"]);
+    o.assert_appearances(&["1 active"]);
     assert_eq!(o.takes(BACK, 1).status(), Some(403));
 }
 
@@ -482,7 +482,7 @@ fn no_other_user_watches_seizes_or_takes_a_line() {
         o.sends_as(other, other.who(), "INVITE", LINE, &(key(1, "") + &sdp(SDP_B)));
         o.c.wait_s(1);
         assert!(!o.has_bye(&own), "{}", o.c.h.w.ladder);
-        o.assert_lights(&["1 held", "2 alerting"]);
+        o.assert_appearances(&["1 held", "2 alerting"]);
     }
 }
 
@@ -529,9 +529,9 @@ fn an_emergency_call_waits_for_no_key() {
     A100.sends_at(&mut o.c.h.w, (BACK, &format!("<{LINE}>")), "INVITE", "sip:112@a.example", &rest);
     assert!(o.invite(CARRIER).request_uri_str().starts_with("sip:112@"));
     o.responds(CARRIER, 200);
-    o.assert_lights(&["1 held", "2 seized"]);
+    o.assert_appearances(&["1 held", "2 seized"]);
     o.c.wait_s(17);
-    o.assert_lights(&["1 held", "2 active"]);
+    o.assert_appearances(&["1 held", "2 active"]);
 }
 
 #[test]
@@ -565,7 +565,7 @@ fn a_name_stays_text_and_a_withheld_caller_is_not_shown() {
         o.c.h.w.says(CARRIER, &invite);
         o.c.settle();
         let mut own = o.responds(FRONT, 200);
-        o.assert_lights(&["1 active"]);
+        o.assert_appearances(&["1 active"]);
         o.offers(&mut own, "", "sendonly");
         let ok = o.takes(BACK, 1);
         assert!(o.call_info().contains(shown), "{}", o.call_info());
@@ -609,7 +609,7 @@ fn a_call_that_is_taken_stays_in_the_limit_and_the_fraud_profile_of_its_number()
         for phone in [BACK, FRONT] {
             o.offers(&mut own, "", "sendonly");
             own = Talk::new(phone, o.takes(phone, 1));
-            o.assert_lights(&["1 active"]);
+            o.assert_appearances(&["1 active"]);
         }
         let second = o.dials(BACK, OUTSIDE, "");
         assert_eq!(o.response(BACK, &second).status(), Some(403));
@@ -644,7 +644,7 @@ fn a_hold_that_was_refused_does_not_come_back() {
     let hold = o.c.h.w.expect(FRONT, "INVITE");
     o.c.h.w.answer(FRONT, &hold, 200, "", &offer(SDP_B, "inactive"));
     o.settle();
-    o.assert_lights(&["1 active"]);
+    o.assert_appearances(&["1 active"]);
 }
 
 #[test]
@@ -674,7 +674,7 @@ fn a_held_key_stays_held_while_the_other_party_transfers() {
     o.c.h.w.answer(FRONT, &reinvite, 200, "", &offer(SDP_B, "sendonly"));
     o.settle();
     assert!(o.has_bye(&far), "{}", o.c.h.w.ladder);
-    o.assert_lights(&["1 held"]);
+    o.assert_appearances(&["1 held"]);
     assert_eq!(o.takes(BACK, 1).status(), Some(200));
 }
 
@@ -709,6 +709,6 @@ fn rfc7088_a_phone_holds_by_its_answer_in_an_ack() {
         assert_eq!(ok.status(), Some(200), "{}", w.ladder);
         in_dialog(w, FRONT, &ok, "ACK", &offer(SDP_B, direction));
         o.settle();
-        o.assert_lights(&[light]);
+        o.assert_appearances(&[light]);
     }
 }

@@ -398,12 +398,12 @@ fn the_cdr_has_both_signatures_with_the_origid_of_all_targets_also_after_a_takeo
     let ok = w.expect(Who::A, "200");
     a_acks(&mut w, &ok);
     let record = Box::new(w.records.last().unwrap().clone());
-    let mut heir = settings(2).begin();
-    heir.input(Input::Adopt { record, mode: AdoptMode::Address });
-    let bye = a_request(&mut heir, &ok, "BYE", 102, "");
-    heir.says(Who::A, &bye);
-    heir.ms(70_000);
-    let identity = heir.cdrs[0].billing.identity.clone().unwrap();
+    let mut successor = settings(2).begin();
+    successor.input(Input::Adopt { record, mode: AdoptMode::Address });
+    let bye = a_request(&mut successor, &ok, "BYE", 102, "");
+    successor.says(Who::A, &bye);
+    successor.ms(70_000);
+    let identity = successor.cdrs[0].billing.identity.clone().unwrap();
     assert_eq!(identity.received.unwrap().origid.as_deref(), Some("theirs"));
     assert_eq!(identity.sent, Some(ours));
 }

@@ -5,8 +5,8 @@ use std::mem::take;
 use sbc_lines::{Cluster, Input as LineInput, Output, Switchboard, Ticket};
 
 use super::world::World;
-use crate::consult::{Question, Reply};
-use crate::contract::{ComponentOrder, Input, ResolveId, ShardCore, WatchReport};
+use crate::consult::{Reply, ServiceQuery};
+use crate::contract::{ComponentCommand, Input, ResolveId, ShardCore, WatchReport};
 
 pub(super) struct Lines {
     pub(super) board: Switchboard,
@@ -37,19 +37,19 @@ impl Lines {
 
     /// Does one turn of the runtime. Returns whether the switchboard has had any output.
     pub(super) fn turn(&mut self, w: &mut World) -> bool {
-        let mut inputs = vec![LineInput::Rows(self.rows.news(0))];
+        let mut inputs = vec![LineInput::Rows(self.rows.updates(0))];
         for report in take(&mut w.watched) {
             match report {
                 WatchReport::Line(report) => inputs.push(LineInput::Report(report)),
                 other => w.watched.push(other),
             }
         }
-        for (id, question) in take(&mut w.questions) {
-            match question {
-                Question::Line(question) => {
-                    inputs.push(LineInput::Question(Ticket { shard: 0, id: id.0 }, question));
+        for (id, query) in take(&mut w.service_queries) {
+            match query {
+                ServiceQuery::Line(query) => {
+                    inputs.push(LineInput::Query(Ticket { shard: 0, id: id.0 }, query));
                 }
-                other => w.questions.push_back((id, other)),
+                other => w.service_queries.push_back((id, other)),
             }
         }
         self.board.handle(w.now, w, inputs);
@@ -59,7 +59,9 @@ impl Lines {
             match output {
                 Output::Write(_) if self.is_cut_off => {}
                 Output::Write(write) => self.rows.write(0, write),
-                Output::Show(line, appearances) => w.order(ComponentOrder::Line(line, appearances)),
+                Output::Show(line, appearances) => {
+                    w.order(ComponentCommand::Line(line, appearances))
+                }
                 Output::Reply(ticket, reply) => {
                     w.input(Input::Answered {
                         id: ResolveId(ticket.id),

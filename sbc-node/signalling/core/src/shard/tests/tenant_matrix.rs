@@ -341,17 +341,17 @@ fn a_call_keeps_its_users_at_a_takeover_also_from_an_earlier_release() {
             (record.a.user, record.b.user) = (None, None);
             record.b.dialog.remote = "<sip:300@a.example>".into();
         }
-        let mut heir = Hoster::begin(settings());
-        heir.w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+        let mut successor = Hoster::begin(settings());
+        successor.w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
         for (aor, is_busy) in [(B100.0, true), (B101.0, true), (A100.0, false), (A101.0, false)] {
             let watcher = if aor.ends_with("a.example") { A102 } else { B100 };
             let uri = format!("sip:{aor}");
-            watcher.sends(&mut heir.w, "SUBSCRIBE", &uri, "Event: dialog\n");
-            heir.w.ms(200);
+            watcher.sends(&mut successor.w, "SUBSCRIBE", &uri, "Event: dialog\n");
+            successor.w.ms(200);
             let is_about = |m: &Message| {
                 m.from().unwrap().uri_str == uri && m.has(HeaderName::SubscriptionState)
             };
-            let notify = received(&heir.w, watcher.who()).into_iter().rfind(is_about).unwrap();
+            let notify = received(&successor.w, watcher.who()).into_iter().rfind(is_about).unwrap();
             let shown = String::from_utf8_lossy(notify.body()).contains("confirmed");
             assert_eq!(shown, is_busy, "{aor}, earlier release: {is_earlier}");
         }

@@ -8,7 +8,7 @@ use super::hoster::{A100, A101, A102, B100, B101, Hoster, Phone, received};
 use super::receipts::gateway_settings;
 use super::world::*;
 use crate::consult::Payer;
-use crate::contract::{TEXT_SENDER_HEADER, TextSender, TextWay};
+use crate::contract::{SmscTarget, TEXT_SENDER_HEADER, TextSender};
 use crate::guard::OverLimit;
 use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
@@ -36,8 +36,8 @@ fn the_gateway_learns_the_verified_owner_and_the_payer() {
     let number = "+4930111100".to_owned();
     let payer = Payer { user: Some(UserId::new(A100.0)), number: Some(number.clone()) };
     assert_eq!((sender.payer, sender.has_next), (Some(payer), false));
-    let (centre, to) = ("192.0.2.2".to_owned(), "+4915100001".to_owned());
-    assert_eq!(sender.ways, [TextWay { centre, from: number, to }]);
+    let (smsc, to) = ("192.0.2.2".to_owned(), "+4915100001".to_owned());
+    assert_eq!(sender.targets, [SmscTarget { smsc, from: number, to }]);
 }
 
 #[test]

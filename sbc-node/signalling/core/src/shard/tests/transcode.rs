@@ -161,7 +161,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
     assert!(
-        sbc_b2bua::standby_orders(w.records.last().unwrap())[0].converts(),
+        sbc_b2bua::standby_settings(w.records.last().unwrap())[0].converts(),
         "not for the standby kernel"
     );
 
@@ -229,7 +229,7 @@ fn the_next_node_transcodes_alike_and_notes_the_takeover() {
     let call = transcoded(&mut w);
     let before = Side::BOTH.map(|side| processing(&w, side));
     let record = w.records[0].clone();
-    let prepared = sbc_b2bua::standby_orders(&record).remove(0).processings;
+    let prepared = sbc_b2bua::standby_settings(&record).remove(0).processings;
     assert_eq!(prepared.map(|side| side.convert), before.clone().map(|side| side.convert));
 
     let mut w = Settings { seed: 2, ..settings(&[G729]) }.begin();
@@ -245,7 +245,7 @@ fn the_relay_gets_no_processing_for_a_plain_call_and_its_mos_names_the_trunk() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     assert_eq!(processing(&w, Side::A), Processing::default());
-    assert_eq!(sbc_b2bua::standby_orders(&w.records[0]), [Default::default()]);
+    assert_eq!(sbc_b2bua::standby_settings(&w.records[0]), [Default::default()]);
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
     assert_eq!(w.mos_reports, [("one".into(), Mos(300))]);

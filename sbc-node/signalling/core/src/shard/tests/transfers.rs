@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{ComponentOrder, EndCause, EndedBy, WatchReport};
+use crate::contract::{ComponentCommand, EndCause, EndedBy, WatchReport};
 use crate::media::Side;
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message};
@@ -122,7 +122,7 @@ pub(super) fn assert_reported_in_another_call(w: &World, tag: &str) {
 fn the_watch_of_the_transferee_learns_the_id_of_the_new_call() {
     let mut w = world();
     let call = set_up(&mut w, "", "");
-    w.order(ComponentOrder::WatchDialog(call.invite.from_tag().into()));
+    w.order(ComponentCommand::WatchDialog(call.invite.from_tag().into()));
     target_answers(&mut w, &call, 102, SDP_B);
     assert_reported_in_another_call(&w, call.invite.from_tag());
 }

@@ -4,7 +4,7 @@ use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster::*;
 use super::scripts::{Verdict, script};
 use super::world::*;
-use crate::consult::{Decision, Question, Reply};
+use crate::consult::{Decision, Reply, ServiceQuery};
 use crate::contract::{AdoptMode, Command, Dial, Input, ShardCore};
 use crate::registrar::UserSettings;
 use crate::routing::{RouteMatch, RouteTarget, Transfers, UserMatch};
@@ -78,14 +78,15 @@ fn the_application_of_the_route_decides_once_about_every_call_of_a_user() {
             let mut h = prepaid();
             h.causes(B100, cause, PREMIUM);
             assert!(h.carrier_got().is_none(), "{cause:?} does not wait");
-            let Some((id, Question::Control { subject, .. })) = h.w.questions.pop_front() else {
+            let Some((id, ServiceQuery::Control { subject, .. })) = h.w.service_queries.pop_front()
+            else {
                 panic!("{cause:?} asks nobody\n{}", h.w.ladder);
             };
             assert_eq!((subject.user.as_deref(), &*subject.called), (Some(B100.0), "+1900555"));
             let is_allowed = decision == Decision::None;
             h.w.input(Input::Answered { id, reply: Reply::Controlled(decision) });
             assert_eq!(h.carrier_got().is_some(), is_allowed, "{cause:?}\n{}", h.w.ladder);
-            assert!(h.w.questions.is_empty());
+            assert!(h.w.service_queries.is_empty());
         }
     }
 }
@@ -94,7 +95,7 @@ fn the_application_of_the_route_decides_once_about_every_call_of_a_user() {
 fn a_forwarded_call_that_ends_while_its_application_decides_is_not_made() {
     let mut h = prepaid();
     h.causes(B100, Cause::Forward, PREMIUM);
-    let (id, _) = h.w.questions.pop_front().unwrap();
+    let (id, _) = h.w.service_queries.pop_front().unwrap();
     let call = h.w.core.calls().next().unwrap().id;
     h.w.input(Input::Command(Command::Hangup(call)));
     h.w.input(Input::Answered { id, reply: Reply::Controlled(Decision::None) });
@@ -121,7 +122,7 @@ fn the_script_may_look_up_and_refuse_every_call_of_a_user() {
             let mut h = Hoster::begin(Settings { script: Some(act), ..hoster() });
             h.causes(B100, cause, PREMIUM);
             let (id, _) =
-                h.w.questions.pop_front().unwrap_or_else(|| panic!("{cause:?} asks nobody"));
+                h.w.service_queries.pop_front().unwrap_or_else(|| panic!("{cause:?} asks nobody"));
             let reply = Reply::Found(Ok(credit.map(Into::into)));
             h.w.input(Input::Answered { id, reply });
             assert_eq!(h.carrier_got().is_some(), credit.is_some(), "{cause:?}\n{}", h.w.ladder);
@@ -253,7 +254,7 @@ fn a_code_cannot_forward_to_a_number_that_only_other_phones_have_a_route_to() {
 
 /// A node that has taken over a call of the carrier to user 100 of `b.example`, while it rang.
 fn taken_over(settings: [fn() -> Settings; 2], wanted: UserSettings) -> (Hoster, Message) {
-    let [mut first, mut heir] = [0u8, 1].map(|number| {
+    let [mut first, mut successor] = [0u8, 1].map(|number| {
         let own = settings[usize::from(number)]();
         let mut settings = Settings { seed: number + 1, node: Some(number.into()), ..own };
         settings.calls.early_records = true;
@@ -268,8 +269,8 @@ fn taken_over(settings: [fn() -> Settings; 2], wanted: UserSettings) -> (Hoster,
     };
     first.w.answer(who, &invite, 180, "callee", "");
     let record = Box::new(first.w.records.pop().unwrap());
-    heir.w.input(Input::Adopt { record, mode: AdoptMode::Address });
-    (heir, invite)
+    successor.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    (successor, invite)
 }
 
 #[test]
@@ -284,7 +285,7 @@ fn a_forwarded_call_keeps_its_user_at_a_takeover() {
         settings.routes.insert(0, route(own, to("two")));
         settings
     };
-    // The first node has another route, so the heir has a further target for this user only.
+    // The first node has another route, so the successor has a further target for this user only.
     let always = UserSettings { always: Some("+4915112345".into()), ..Default::default() };
     let (mut h, invite) = taken_over([hoster, with_backup], always);
     h.w.answer(Who::A, &invite, 503, "callee", "");

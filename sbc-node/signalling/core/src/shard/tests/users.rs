@@ -433,7 +433,7 @@ fn only_phones_can_register() {
 fn another_shard_is_asked_for_a_user_of_its_own() {
     let mut w = settings(false).begin();
     let shards = (2..9).find(|n| {
-        w.core.set_place(0, *n);
+        w.core.set_shard_index(0, *n);
         w.core.shard_of_aor("bob@example.com") != 0
     });
     assert!(shards.is_some());
@@ -461,7 +461,7 @@ fn another_shard_is_asked_for_a_user_of_its_own() {
     w.input(Input::Located { id, found: vec![found] });
     assert_eq!(w.expect(Who::B, "INVITE").request_uri_str(), "sip:bob@192.0.2.1");
     // The shard answers lookups of other shards too.
-    w.core.set_place(0, 1);
+    w.core.set_shard_index(0, 1);
     register(&mut w, Who::B, 1, CONTACT);
     w.expect(Who::B, "200");
     w.input(Input::Locate { from: 3, id, ask: Box::new(expected) });

@@ -15,9 +15,9 @@ pub(super) use self::settings::{Settings, next, peer};
 pub(super) use super::wire_form::wire_form;
 use crate::call_id::CallId;
 use crate::contract::{
-    Cdr, ComponentOrder, Config, Control, Destination, Event, Input, NotDialled, Obstacle, Output,
-    Record, RefusedRequest, ReplicatedCall, ResolveId, SendError, ShardCore, StoreId, WallClock,
-    WatchReport,
+    Cdr, ComponentCommand, Config, Control, Destination, Event, Input, NotDialled, Obstacle,
+    Output, Record, RefusedRequest, ReplicatedCall, ResolveId, SendError, ShardCore, StoreId,
+    WallClock, WatchReport,
 };
 pub(super) use crate::media::fake::FakeAnchor;
 use crate::net::{ConnId, Flow, InterfaceId, Transmit, Transport};
@@ -124,8 +124,8 @@ pub(super) struct World {
     /// Requests to the cluster for capacity in a limit. They wait, unless `grants_capacity` is set.
     pub(super) rooms: Vec<(crate::contract::ResolveId, CapacityRequest)>,
     pub(super) grants_capacity: bool,
-    /// Questions to services outside the node.
-    pub(super) questions: VecDeque<(ResolveId, crate::consult::Question)>,
+    /// Queries to services outside the node.
+    pub(super) service_queries: VecDeque<(ResolveId, crate::consult::ServiceQuery)>,
     /// Messages to other shards.
     pub(super) shards: Vec<(u32, Input)>,
     /// Messages of pickups to other nodes.
@@ -178,7 +178,7 @@ impl World {
             unsubscribed: Vec::new(),
             aors: Vec::new(),
             rows: Vec::new(),
-            questions: VecDeque::new(),
+            service_queries: VecDeque::new(),
             shards: Vec::new(),
             pickups: Vec::new(),
             stun: VecDeque::new(),
@@ -279,7 +279,7 @@ impl World {
                     match record {
                         Record::Call(call) => {
                             let mut streams =
-                                call.streams.iter().zip(sbc_b2bua::standby_orders(&call));
+                                call.streams.iter().zip(sbc_b2bua::standby_settings(&call));
                             let lies =
                                 streams.any(|(s, orders)| s.is_plain && orders != <_>::default());
                             assert!(!lies, "a stream that has orders is written as plain");
@@ -361,7 +361,7 @@ impl World {
                         self.grant_capacity();
                     }
                 }
-                Output::Ask { id, question } => self.questions.push_back((id, *question)),
+                Output::Ask { id, query } => self.service_queries.push_back((id, *query)),
                 Output::FindNode { wanted, flow, data } => {
                     self.elsewhere.push((wanted, flow, data));
                 }
@@ -369,8 +369,8 @@ impl World {
         }
     }
 
-    pub(super) fn order(&mut self, order: ComponentOrder) {
-        self.input(Input::Order(Box::new(order)));
+    pub(super) fn order(&mut self, order: ComponentCommand) {
+        self.input(Input::Component(Box::new(order)));
     }
 
     /// Whether the peer can still be reached this way; only a connection can fail.

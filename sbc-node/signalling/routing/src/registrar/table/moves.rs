@@ -63,7 +63,7 @@ impl Binding {
     }
 
     /// Whether requests for both bindings take the same path. A closed connection is not a new path.
-    fn is_at_place_of(&self, former: &Binding) -> bool {
+    fn is_at_location_of(&self, former: &Binding) -> bool {
         if self.path() != former.path() {
             return false;
         }
@@ -116,7 +116,8 @@ impl Bindings {
     /// Compares the bindings of a user with the `new` ones that replace them, and queues the moves.
     pub(super) fn find_moves(&mut self, now_s: u32, aor: &str, index: u32, new: &[Binding]) {
         let Some(old) = self.aors.get(index as usize).map(|entry| &entry.bindings) else { return };
-        let is_same = |a: &Binding, b: &Binding| a.contact() == b.contact() && a.is_at_place_of(b);
+        let is_same =
+            |a: &Binding, b: &Binding| a.contact() == b.contact() && a.is_at_location_of(b);
         let is_gone = |former: &Binding| !new.iter().any(|b| is_same(b, former));
         for arrived in new.iter().filter(|b| !old.iter().any(|former| is_same(b, former))) {
             let departed = self.departures.take(now_s, aor, arrived);
@@ -125,7 +126,8 @@ impl Bindings {
                 let is_renewed = arrived.is_phone_of(former) && arrived.reg_id == former.reg_id;
                 is_renewed || (is_gone(former) && arrived.succeeds(former))
             });
-            for former in of_phone.chain(&departed).filter(|former| !arrived.is_at_place_of(former))
+            for former in
+                of_phone.chain(&departed).filter(|former| !arrived.is_at_location_of(former))
             {
                 self.moves.waiting.push(PhoneMove {
                     aor: aor.into(),

@@ -185,8 +185,8 @@ impl Table {
             peers.sort_by_cached_key(|(state, peer)| {
                 (*state, std::cmp::Reverse(claim(*peer).to_bits()))
             });
-            for (place, (state, peer)) in peers.into_iter().take(per_cell).enumerate() {
-                hops.push(((state, place), hop(trunk, peer, numbers.clone(), query)));
+            for (position, (state, peer)) in peers.into_iter().take(per_cell).enumerate() {
+                hops.push(((state, position), hop(trunk, peer, numbers.clone(), query)));
             }
         }
         if query.seeks_dialog {
@@ -244,8 +244,8 @@ impl Table {
                 !targets.iter().any(|hop| hop.trunk.id == trunk.id && hop.peer == *peer)
             });
             peers.sort_unstable();
-            for (place, (availability, peer)) in peers.into_iter().enumerate() {
-                others.push(((availability, place, !trunk.is_enabled()), trunk, peer));
+            for (position, (availability, peer)) in peers.into_iter().enumerate() {
+                others.push(((availability, position, !trunk.is_enabled()), trunk, peer));
             }
         }
         others.sort_by_key(|(rank, ..)| *rank);

@@ -165,8 +165,8 @@ impl Table {
             Strategy::Ordered => is_phones(trunks.next()?),
             _ => trunks.all(is_phones),
         };
-        let has_other_way = route.config.control.is_some() || matches!(row, Some((_, Some(_))));
-        (leads_there && !has_other_way).then_some(numbers.ruri)
+        let has_other_target = route.config.control.is_some() || matches!(row, Some((_, Some(_))));
+        (leads_there && !has_other_target).then_some(numbers.ruri)
     }
 
     /// The trunks to which the routes lead a request, and its called number there. No target takes its turn.

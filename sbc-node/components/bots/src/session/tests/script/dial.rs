@@ -6,10 +6,13 @@ use super::*;
 
 /// The session that calls the target of the caller's `<Dial>`, and its INVITE.
 fn target_of(caller: &mut World) -> (World, Message) {
-    let (brief, setup) = (caller.briefs.pop().expect("a second call"), scripted(None, None));
+    let (consultation_request, setup) =
+        (caller.consultation_requests.pop().expect("a second call"), scripted(None, None));
     let new = new_call(&setup);
-    let mut target =
-        World::of(caller.now, Session::briefing(caller.now, setup, &new, &brief).unwrap());
+    let mut target = World::of(
+        caller.now,
+        Session::consultation(caller.now, setup, &new, &consultation_request).unwrap(),
+    );
     let invite = target.sip.pop().expect("an INVITE");
     (target, invite)
 }
@@ -41,7 +44,11 @@ fn a_dial_is_a_transfer_only_if_the_script_has_no_further_use_for_the_call() {
         w.document(verbs);
         w.acknowledged();
         let refers = w.sip.iter().any(|it| it.has(HeaderName::ReferTo));
-        assert_eq!((w.briefs.len() == 1, refers), (is_bridge, !is_bridge), "{verbs}");
+        assert_eq!(
+            (w.consultation_requests.len() == 1, refers),
+            (is_bridge, !is_bridge),
+            "{verbs}"
+        );
     }
 }
 
@@ -124,5 +131,8 @@ fn an_attribute_that_would_change_the_call_is_named_in_the_cdr() {
     let mut w = with("<Dial><Number sendDigits='1'>1</Number></Dial>");
     w.acknowledged();
     w.frames(1);
-    assert_eq!((w.briefs.len(), &*w.fault()), (1, "TwiML Has The Ignored Attribute sendDigits"));
+    assert_eq!(
+        (w.consultation_requests.len(), &*w.fault()),
+        (1, "TwiML Has The Ignored Attribute sendDigits")
+    );
 }

@@ -53,7 +53,7 @@ fn a_digit_stops_the_prompts_of_its_gather_and_no_other_verb() {
     assert!(w.played().contains(&2));
     w.frames(200);
     assert!(!w.played().contains(&2) && w.fetch().is_none());
-    assert!(!w.script.iter().any(|order| matches!(order, ScriptOrder::Load(_))));
+    assert!(!w.script.iter().any(|command| matches!(command, ScriptCommand::Load(_))));
     presses(&mut w, "2");
     assert_eq!(w.fetch().expect("the action").fields["Digits"], "12");
 }

@@ -100,7 +100,7 @@ fn rfc5090_3_3_a_request_without_nonce_gets_a_challenge() {
 }
 
 #[test]
-fn a_question_too_large_for_a_packet_is_not_sent() {
+fn a_query_too_large_for_a_packet_is_not_sent() {
     let long = AskUser { uri: "x".repeat(254).into(), ..ask() };
     for dialect in [Dialect::Rfc5090, Dialect::Sterman] {
         assert!(Request::new(&long, &form(dialect), b"s", 0, [0; 16]).is_none());

@@ -5,7 +5,7 @@ use super::in_flight::{
 };
 use super::*;
 use crate::contract::{
-    CallEnd, Command, ComponentOrder, GroupChange, MissedTime, ShardCore, WallClock,
+    CallEnd, Command, ComponentCommand, GroupChange, MissedTime, ShardCore, WallClock,
 };
 use crate::media::MediaId;
 
@@ -62,7 +62,7 @@ fn a_silent_call_ends_at_the_outage_whatever_clears_it() {
         |w| command(w, Command::Hangup),
         |w| {
             let call = w.core.calls().next().unwrap().id;
-            w.order(ComponentOrder::NoCredit(call));
+            w.order(ComponentCommand::NoCredit(call));
         },
         |w| command(w, |_| Command::HangupAll),
     ];

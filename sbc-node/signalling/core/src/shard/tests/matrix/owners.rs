@@ -32,7 +32,7 @@ fn a_bot_behind_a_queue_transfers_in_the_tenant_of_the_queue_also_after_a_takeov
             s.bot_answers();
             if is_taken_over {
                 let seen = std::mem::take(&mut s.c.h.w.seen);
-                s = s.heir();
+                s = s.successor();
                 s.c.h.w.seen = seen;
             }
             s.bot_transfers(to);
@@ -65,7 +65,7 @@ fn the_relay_knows_a_queue_and_a_bot_as_inside_the_process_also_after_a_takeover
         if is_answered {
             s.bot_answers();
         }
-        for node in [&s.heir(), &s] {
+        for node in [&s.successor(), &s] {
             let session = node.up().unwrap().media.unwrap();
             let latch =
                 |side| node.c.h.w.anchor.port((session, 0, side)).unwrap().remote.unwrap().latch;

@@ -7,9 +7,9 @@ use super::super::world::*;
 use super::Rule;
 use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
 use crate::call_id::CallId;
-use crate::contract::{CdrLeg, ComponentOrder, Control, Dial, RETURN_PATH_HEADER, ShardCore};
+use crate::contract::{CdrLeg, ComponentCommand, Control, Dial, RETURN_PATH_HEADER, ShardCore};
 use crate::media::Side;
-use crate::queues::{CallbackOrder, QueueOrder};
+use crate::queues::{CallbackCommand, QueueCommand};
 use crate::registrar::UserSettings;
 use crate::routing::Assignment;
 use crate::sip::Message;
@@ -72,8 +72,9 @@ pub(super) fn first_call(s: &mut Stage) {
 pub(super) fn callback(s: &mut Stage) {
     let to = if s.to.contains('@') { s.to.into() } else { address(s.to) };
     let ring = std::time::Duration::from_secs(4);
-    let order = CallbackOrder { serial: 1, queue: address("600"), agent: A100.0.into(), ring, to };
-    s.c.h.w.order(ComponentOrder::Queue(CallId(1), QueueOrder::CallBack(Box::new(order))));
+    let order =
+        CallbackCommand { serial: 1, queue: address("600"), agent: A100.0.into(), ring, to };
+    s.c.h.w.order(ComponentCommand::Queue(CallId(1), QueueCommand::CallBack(Box::new(order))));
     s.settle();
     s.arm();
     s.c.responds(A100, 200);

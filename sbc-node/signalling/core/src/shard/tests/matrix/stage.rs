@@ -10,7 +10,7 @@ use super::super::screening;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
 use super::{Rule, Scenario, row};
-use crate::consult::{Decision, Destination, Question, Reply};
+use crate::consult::{Decision, Destination, Reply, ServiceQuery};
 use crate::contract::{
     AdoptMode, CallState, CallSummary, Cdr, EndCause, EndedBy, Input, LegSummary, ShardCore,
 };
@@ -234,10 +234,10 @@ impl Stage {
     /// Lets all peers and services answer.
     pub(super) fn settle(&mut self) {
         self.c.settle();
-        while let Some((id, question)) = self.c.h.w.questions.pop_front() {
-            let reply = match question {
-                Question::Control { .. } => Reply::Controlled(refusal()),
-                Question::Credit(charge) => {
+        while let Some((id, query)) = self.c.h.w.service_queries.pop_front() {
+            let reply = match query {
+                ServiceQuery::Control { .. } => Reply::Controlled(refusal()),
+                ServiceQuery::Credit(charge) => {
                     let is_owner =
                         charge.payer.user.as_ref().map(|it| it.aor()) == self.owner.user();
                     let is_refused = is_owner && *charge.called == *self.to;
@@ -381,7 +381,7 @@ impl Stage {
 
     /// Lets the call run out. Returns whether its CDR names the owner and the target.
     fn is_recorded(&mut self, call: &CallSummary) -> bool {
-        // The clock of an heir is behind.
+        // The clock of a successor is behind.
         self.wait_s(2 * DURATION.as_secs());
         self.c.h.w.cdrs.iter().filter(|cdr| cdr.call == call.id).any(|cdr| self.names_both(cdr))
     }
@@ -430,14 +430,14 @@ impl Stage {
     }
 
     /// A node that has taken the call over.
-    pub(super) fn heir(&self) -> Stage {
+    pub(super) fn successor(&self) -> Stage {
         let id = self.up().unwrap().id;
         let record = self.c.h.w.records.iter().rfind(|record| record.id == id);
         let record = Box::new(record.unwrap().clone());
-        let mut heir = Stage::on_node(2, self.way, self.rule, self.to);
-        heir.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
-        heir.settle();
-        heir
+        let mut successor = Stage::on_node(2, self.way, self.rule, self.to);
+        successor.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+        successor.settle();
+        successor
     }
 
     /// Whether the rule has held in the situation that was played.
@@ -471,10 +471,10 @@ impl Stage {
             SessionTimer => self.connect().is_some_and(|call| self.is_refreshed(&call)),
             Count => self.connect().is_some() && self.counted() == 1,
             Takeover => self.connect().is_some_and(|call| {
-                let mut heir = self.heir();
+                let mut successor = self.successor();
                 // A parked call counts on no node. The CDR of a call that is picked up stays that of its caller.
-                heir.counted() == u64::from(self.way != Scenario::Park)
-                    && (row(self.way).passes_as == Scenario::Pickup || heir.is_recorded(&call))
+                successor.counted() == u64::from(self.way != Scenario::Park)
+                    && (row(self.way).passes_as == Scenario::Pickup || successor.is_recorded(&call))
             }),
             Cdr => self.connect().is_some_and(|call| self.is_recorded(&call)),
             Erasure => self.connect().is_some_and(|_| {

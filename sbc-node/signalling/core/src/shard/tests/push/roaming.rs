@@ -38,7 +38,7 @@ fn an_app_that_moves_while_it_rings_is_called_again() {
     expect_ringing(&mut w);
     phone_answers(&mut w, 2, &second, 200, &sdp(SDP_B));
     w.expect(Who::A, "200");
-    assert!(w.questions.is_empty());
+    assert!(w.service_queries.is_empty());
 }
 
 #[test]

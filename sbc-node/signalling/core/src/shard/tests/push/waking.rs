@@ -65,7 +65,7 @@ fn a_device_gets_one_push_for_each_call_however_it_has_registered() {
             w.says(Who::A, &invite);
             settle(&mut w);
             assert!(contacts[1].0.ends_with(&*pushed(&mut w).1.target.device));
-            assert!(w.questions.is_empty(), "{contacts:?}");
+            assert!(w.service_queries.is_empty(), "{contacts:?}");
         }
     }
 }

@@ -233,7 +233,7 @@ impl Settings {
         [(); N].map(|()| {
             let mut w =
                 World::on(config.clone(), [self.seed + u8::try_from(place).unwrap(); 32], t0);
-            w.core.set_place(place, u32::try_from(N).unwrap());
+            w.core.set_shard_index(place, u32::try_from(N).unwrap());
             place += 1;
             w
         })

@@ -1,7 +1,7 @@
 //! A call ends by a BYE or a transfer while its node fails.
 
 use super::*;
-use crate::contract::{ComponentOrder, EndCause, GroupChange, ShardCore};
+use crate::contract::{ComponentCommand, EndCause, GroupChange, ShardCore};
 use crate::media::Side;
 
 fn version(message: &Message) -> u64 {
@@ -84,7 +84,7 @@ fn the_next_node_completes_our_own_hang_up_with_its_cause() {
         old.ms(2_000);
         let call = old.records[0].id;
         match cause {
-            EndCause::NoCredit => old.order(ComponentOrder::NoCredit(call)),
+            EndCause::NoCredit => old.order(ComponentCommand::NoCredit(call)),
             _ => old.input(Input::Command(Command::Hangup(call))),
         }
         assert_eq!(old.ended, 0, "the record stays");
@@ -157,7 +157,7 @@ fn rfc3261_12_2_2_a_bye_that_another_node_has_overtaken_is_sent_once_more_with_a
 #[test]
 fn an_overtaken_bye_of_the_sbc_itself_leaves_the_call_to_the_other_node() {
     let (mut old, _) = call_with(settings(1));
-    old.order(ComponentOrder::NoCredit(old.records[0].id));
+    old.order(ComponentCommand::NoCredit(old.records[0].id));
     for who in [Who::A, Who::B] {
         let bye = old.expect(who, "BYE");
         old.answer(who, &bye, 500, "", "");

@@ -1,14 +1,14 @@
-//! The call in which the bot briefs a person for a warm transfer. It is an outgoing call with a session and a
+//! The call in which the bot consults a person for a warm transfer. It is an outgoing call with a session and a
 //! WebSocket of its own.
 //!
 //! ```text
-//! caller's session ── Brief ──▶ gateway ──▶ briefing's session
+//! caller's session ── ConsultationRequest ──▶ gateway ──▶ consultation call's session
 //!                  ◀── its stage, at each change and five times a second ──
 //!                  ── Waits or Dismissed; the gateway's Absent ──▶
 //! ```
 //!
-//! A note has the whole state, so any may be lost. The only state for a takeover is the [`Errand`] in the
-//! briefing's Contact: the next node's session sends notes again, and these make the caller wait again.
+//! A note has the whole state, so any may be lost. The only state for a takeover is the [`WarmTransferId`] in the
+//! consultation call's Contact: the next node's session sends notes again, and these make the caller wait again.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -35,9 +35,9 @@ const FAREWELL: Duration = Duration::from_secs(15);
 const LEAVES_WITHIN: Duration = Duration::from_millis(600);
 const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
 
-/// The warm transfer that a briefing belongs to.
+/// The warm transfer that a consultation call belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Errand {
+pub(super) struct WarmTransferId {
     /// The core's tag in the caller's dialog.
     pub(super) caller: String,
     /// Tells the transfers of one call apart.
@@ -46,10 +46,10 @@ pub(super) struct Errand {
     pub(super) is_bridge: bool,
 }
 
-/// The order to begin a briefing on the shard of the caller's call.
+/// The command to begin a consultation call on the shard of the caller's call.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Brief {
-    pub(super) errand: Errand,
+pub struct ConsultationRequest {
+    pub(super) transfer_id: WarmTransferId,
     /// The caller's dialog, for Target-Dialog.
     pub(super) dialog: String,
     /// The id of the call that has this dialog now, and the name that the bot has for it.
@@ -59,14 +59,14 @@ pub struct Brief {
     pub(super) transfer: Transfer,
 }
 
-impl Brief {
-    /// The note for a briefing that could not begin.
+impl ConsultationRequest {
+    /// The note for a consultation call that could not begin.
     pub(crate) fn failure(&self, status: u16) -> Note {
-        let word = Word::Briefing { stage: Stage::Failed(status), replaces: String::new() };
+        let word = Word::Consultation { stage: Stage::Failed(status), replaces: String::new() };
         Note {
-            to: self.errand.caller.clone(),
+            to: self.transfer_id.caller.clone(),
             from: String::new(),
-            number: self.errand.number,
+            number: self.transfer_id.number,
             word,
         }
     }
@@ -95,8 +95,8 @@ pub struct Note {
 
 #[derive(PartialEq, Eq)]
 pub(super) enum Word {
-    /// `replaces` names the briefing's dialog, escaped for a URI.
-    Briefing {
+    /// `replaces` names the consultation call's dialog, escaped for a URI.
+    Consultation {
         stage: Stage,
         replaces: String,
     },
@@ -116,7 +116,7 @@ impl Note {
 
     /// The reply if no session has the note's address. A reply gets none.
     pub(crate) fn returned(&self) -> Option<Note> {
-        matches!(self.word, Word::Briefing { .. }).then(|| self.reply(Word::Absent))
+        matches!(self.word, Word::Consultation { .. }).then(|| self.reply(Word::Absent))
     }
 }
 
@@ -126,8 +126,8 @@ impl fmt::Debug for Note {
     }
 }
 
-pub(super) struct Briefing {
-    errand: Errand,
+pub(super) struct Consultation {
+    transfer_id: WarmTransferId,
     stage: Stage,
     /// The stage in the last note, and the time of the next.
     told: (Stage, Instant),
@@ -145,15 +145,20 @@ enum Stream {
     Begun,
 }
 
-impl Briefing {
-    fn new(now: Instant, errand: Errand, ends: Instant, expected_until: Instant) -> Briefing {
+impl Consultation {
+    fn new(
+        now: Instant,
+        transfer_id: WarmTransferId,
+        ends: Instant,
+        expected_until: Instant,
+    ) -> Consultation {
         let (stage, stream) = (Stage::Calling, Stream::Unknown);
         let told = (stage, now);
-        Briefing { errand, stage, told, ends, expected_until, is_abandoned: false, stream }
+        Consultation { transfer_id, stage, told, ends, expected_until, is_abandoned: false, stream }
     }
 
-    pub(super) fn resumed(now: Instant, errand: Errand) -> Briefing {
-        Briefing::new(now, errand, now + TALK_MAX, now + ARRIVES_WITHIN)
+    pub(super) fn resumed(now: Instant, transfer_id: WarmTransferId) -> Consultation {
+        Consultation::new(now, transfer_id, now + TALK_MAX, now + ARRIVES_WITHIN)
     }
 
     /// Takes a response to the INVITE.
@@ -194,16 +199,16 @@ impl Session {
     ///
     /// # Errors
     /// The parameters are too large.
-    pub fn briefing(
+    pub fn consultation(
         now: Instant,
         setup: Setup,
         new: &NewCall,
-        brief: &Brief,
+        consultation_request: &ConsultationRequest,
     ) -> Result<Session, NotCalled> {
-        let Transfer { to, headers, timeout, briefing, .. } = &brief.transfer;
-        let Caller { number, name } = &brief.from;
-        let mut parameters = briefing.clone().unwrap_or_default();
-        parameters.insert("briefing_for".to_owned(), brief.call_sid.clone());
+        let Transfer { to, headers, timeout, consultation, .. } = &consultation_request.transfer;
+        let Caller { number, name } = &consultation_request.from;
+        let mut parameters = consultation.clone().unwrap_or_default();
+        parameters.insert("briefing_for".to_owned(), consultation_request.call_sid.clone());
         let mut call = OutgoingCall {
             to: to[..to.floor_char_boundary(64)].to_owned(),
             caller: number[..number.floor_char_boundary(64)].to_owned(),
@@ -212,13 +217,14 @@ impl Session {
             ..OutgoingCall::default()
         };
         let mut dialog = Dialog::outgoing(new, &call, &setup.settings, setup.seed)?;
-        dialog.brief(&new.id, to, name, &brief.errand);
-        call.headers.insert("Target-Dialog".to_owned(), brief.dialog.clone());
+        dialog.start_consultation(&new.id, to, name, &consultation_request.transfer_id);
+        call.headers.insert("Target-Dialog".to_owned(), consultation_request.dialog.clone());
         let state = CallState::Dialling(Dialling::Connecting(call.headers));
         let media = Media::first(&setup);
         let mut session = Session::with(now, setup, state, dialog, Role::Party, media);
         let ends = now + timeout.unwrap_or(RING_FOR);
-        session.briefing = Some(Briefing::new(now, brief.errand.clone(), ends, now));
+        session.consultation =
+            Some(Consultation::new(now, consultation_request.transfer_id.clone(), ends, now));
         session.detect_if_configured();
         session.send_invite(now);
         session.call = CallState::Dialling(Dialling::Calling { until: ends });
@@ -227,76 +233,80 @@ impl Session {
 
     /// Whether the person has accepted, and waits to be joined with the caller.
     pub(super) fn is_accepted(&self) -> bool {
-        self.briefing.as_ref().is_some_and(|it| it.stage == Stage::Accepted && !it.is_abandoned)
+        self.consultation.as_ref().is_some_and(|it| it.stage == Stage::Accepted && !it.is_abandoned)
     }
 
     pub(super) fn read_note(&mut self, now: Instant, note: Note) {
         match &note.word {
-            Word::Briefing { stage, replaces } => {
-                return self.follow_briefing(now, &note, *stage, replaces);
+            Word::Consultation { stage, replaces } => {
+                return self.follow_consultation(now, &note, *stage, replaces);
             }
             Word::Audio(frame) => return self.play_bridged(note.number, frame),
             Word::Key(key) => return self.press_bridged(note.number, *key),
             Word::Waits(_) | Word::Dismissed | Word::Absent => {}
         }
-        let Some(briefing) = self.briefing.as_mut().filter(|it| !it.is_abandoned) else { return };
+        let Some(consultation) = self.consultation.as_mut().filter(|it| !it.is_abandoned) else {
+            return;
+        };
         match note.word {
-            Word::Waits(_) if briefing.stage == Stage::Bridged => {
-                briefing.expected_until = now + LEAVES_WITHIN;
+            Word::Waits(_) if consultation.stage == Stage::Bridged => {
+                consultation.expected_until = now + LEAVES_WITHIN;
                 self.bridge = Some(Bridge::to_sender_of(&note));
                 self.is_resumed = false;
             }
             Word::Audio(_) | Word::Key(_) => {}
             Word::Waits(plan) => {
-                briefing.expected_until = now + LEAVES_WITHIN;
-                if matches!(briefing.stream, Stream::Unknown) && !plan.url.is_empty() {
-                    briefing.stream = Stream::Known(plan);
+                consultation.expected_until = now + LEAVES_WITHIN;
+                if matches!(consultation.stream, Stream::Unknown) && !plan.url.is_empty() {
+                    consultation.stream = Stream::Known(plan);
                 }
             }
-            Word::Absent if now < briefing.expected_until => {}
-            Word::Absent | Word::Dismissed | Word::Briefing { .. } => {
-                briefing.is_abandoned = true;
+            Word::Absent if now < consultation.expected_until => {}
+            Word::Absent | Word::Dismissed | Word::Consultation { .. } => {
+                consultation.is_abandoned = true;
                 let has_bot = matches!(self.bot, BotState::Open { .. });
-                briefing.ends = if has_bot { now + FAREWELL } else { now };
+                consultation.ends = if has_bot { now + FAREWELL } else { now };
                 self.report_progress("abandoned");
             }
         }
     }
 
-    /// Brings the briefing up to date with its call, and the call with it. It runs after each input.
-    pub(super) fn lead_briefing(&mut self, now: Instant) {
-        let Some(briefing) = &mut self.briefing else { return };
+    /// Brings the consultation call up to date with its call, and the call with it. It runs after each input.
+    pub(super) fn lead_consultation(&mut self, now: Instant) {
+        let Some(consultation) = &mut self.consultation else { return };
         let is_up = matches!(self.call, CallState::Up(_));
         if is_up
-            && matches!(briefing.stage, Stage::Calling | Stage::Ringing)
-            && !briefing.is_abandoned
+            && matches!(consultation.stage, Stage::Calling | Stage::Ringing)
+            && !consultation.is_abandoned
         {
-            let is_bridge = briefing.errand.is_bridge;
-            briefing.stage = if is_bridge { Stage::Bridged } else { Stage::Talking };
-            briefing.ends = now + if is_bridge { BRIDGE_MAX } else { TALK_MAX };
+            let is_bridge = consultation.transfer_id.is_bridge;
+            consultation.stage = if is_bridge { Stage::Bridged } else { Stage::Talking };
+            consultation.ends = now + if is_bridge { BRIDGE_MAX } else { TALK_MAX };
         }
-        if briefing.ends <= now {
-            briefing.fail(408);
+        if consultation.ends <= now {
+            consultation.fail(408);
         }
         if matches!(self.call, CallState::Ending | CallState::Over) {
-            briefing.fail(if self.reporter.current.is_lost { 503 } else { 603 });
+            consultation.fail(if self.reporter.current.is_lost { 503 } else { 603 });
         }
-        let stage = briefing.stage;
-        if !briefing.is_abandoned && (briefing.told.0 != stage || briefing.told.1 <= now) {
-            briefing.told = (stage, now + NOTE_EVERY);
+        let stage = consultation.stage;
+        if !consultation.is_abandoned
+            && (consultation.told.0 != stage || consultation.told.1 <= now)
+        {
+            consultation.told = (stage, now + NOTE_EVERY);
             self.out.push_back(Output::Note(Box::new(Note {
-                to: briefing.errand.caller.clone(),
+                to: consultation.transfer_id.caller.clone(),
                 from: self.dialog.address().to_owned(),
-                number: briefing.errand.number,
-                word: Word::Briefing { stage, replaces: self.dialog.as_replaced() },
+                number: consultation.transfer_id.number,
+                word: Word::Consultation { stage, replaces: self.dialog.as_replaced() },
             })));
         }
-        match (stage, &mut self.call, &mut briefing.stream) {
+        match (stage, &mut self.call, &mut consultation.stream) {
             (Stage::Failed(_), CallState::Dialling(Dialling::Calling { until }), _) => *until = now,
             (Stage::Failed(_), CallState::Up(_), _) => self.hang_up(now, false),
             (Stage::Talking, CallState::Up(_), Stream::Known(plan)) => {
                 let mut plan = std::mem::take(plan);
-                briefing.stream = Stream::Begun;
+                consultation.stream = Stream::Begun;
                 plan.parameters.retain(|name, _| !self.dialog.parameters.contains_key(name));
                 self.connects_since = now;
                 self.open_stream(now, plan);

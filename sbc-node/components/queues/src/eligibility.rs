@@ -16,7 +16,7 @@ const MISSES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Standing {
+pub(crate) struct Eligibility {
     /// No agent can be called for it, so the callers behind it go first.
     pub(crate) is_busy: bool,
     /// No agent is called for it before this time, because more have missed it than a row names.
@@ -44,17 +44,17 @@ pub(crate) enum Prospect {
     Doubtful(u64),
 }
 
-impl Standing {
-    pub(crate) fn new(is_busy: bool) -> Standing {
-        Standing { is_busy, ..Standing::default() }
+impl Eligibility {
+    pub(crate) fn new(is_busy: bool) -> Eligibility {
+        Eligibility { is_busy, ..Eligibility::default() }
     }
 
-    pub(crate) fn inherit_misses(&mut self, former: &Standing) {
-        *self = Standing { is_busy: self.is_busy, ..former.clone() };
+    pub(crate) fn inherit_misses(&mut self, former: &Eligibility) {
+        *self = Eligibility { is_busy: self.is_busy, ..former.clone() };
     }
 
     pub(crate) fn is_plain(&self) -> bool {
-        *self == Standing::default()
+        *self == Eligibility::default()
     }
 
     pub(crate) fn is_ready(&self, now_ms: u64) -> bool {

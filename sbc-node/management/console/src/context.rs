@@ -132,10 +132,10 @@ pub(crate) struct FleetView {
     pub(crate) gaps: Vec<Gap>,
 }
 
-/// The extractor by which a handler gets the visit.
-pub(crate) type Visitor = Extension<Arc<Visit>>;
+/// The extractor by which a handler gets the context.
+pub(crate) type SharedContext = Extension<Arc<RequestContext>>;
 
-pub(crate) struct Visit {
+pub(crate) struct RequestContext {
     /// The cluster that the page is about; the console's own if it merges cells.
     pub(crate) ask: Ask,
     pub(crate) fleet: FleetView,
@@ -162,7 +162,7 @@ pub(crate) fn back_to(page: &str, result: Result<String, String>) -> Response {
     (Extension(ChangeNotice { is_done, text }), Redirect::to(address::local(page))).into_response()
 }
 
-impl Visit {
+impl RequestContext {
     /// The clusters that a merged view shows: all that answer, or only one.
     pub(crate) fn asks(&self) -> &[Ask] {
         self.fleet.merged.as_deref().unwrap_or(std::slice::from_ref(&self.ask))

@@ -10,7 +10,7 @@ use crate::state::Tables;
 use crate::types::NodeId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum MemberStatus {
     /// The node has a row, or still counts in majorities.
     Member,
     /// The node's id is newer than these tables. Only its certificate shows that it was admitted.
@@ -18,15 +18,15 @@ pub(crate) enum Standing {
     Removed,
 }
 
-impl Standing {
+impl MemberStatus {
     /// `leaving` has the nodes without a row that still count in majorities.
-    pub(crate) fn of(node: NodeId, tables: &Tables, leaving: &BTreeSet<NodeId>) -> Standing {
+    pub(crate) fn of(node: NodeId, tables: &Tables, leaving: &BTreeSet<NodeId>) -> MemberStatus {
         if tables.node(node).is_some() || leaving.contains(&node) {
-            Standing::Member
+            MemberStatus::Member
         } else if tables.has_assigned(node) {
-            Standing::Removed
+            MemberStatus::Removed
         } else {
-            Standing::Newer
+            MemberStatus::Newer
         }
     }
 }
@@ -41,9 +41,9 @@ mod tests {
         let row = |id| (NodeId(id), Node::founder(format!("n{id}"), "a:1".into(), FORMAT_VERSION));
         let tables = Tables::genesis(b"test", &[row(1), row(4)]);
         let leaving = BTreeSet::from([NodeId(3)]);
-        let found = [1, 2, 3, 4, 5].map(|id| Standing::of(NodeId(id), &tables, &leaving));
-        use Standing::{Member, Newer, Removed};
+        let found = [1, 2, 3, 4, 5].map(|id| MemberStatus::of(NodeId(id), &tables, &leaving));
+        use MemberStatus::{Member, Newer, Removed};
         assert_eq!(found, [Member, Removed, Member, Member, Newer]);
-        assert_eq!(Standing::of(NodeId(1), &Tables::new(b"test"), &BTreeSet::new()), Newer);
+        assert_eq!(MemberStatus::of(NodeId(1), &Tables::new(b"test"), &BTreeSet::new()), Newer);
     }
 }

@@ -1,7 +1,7 @@
-//! The relay's orders for a call, as a pure function of the SDPs of both legs.
+//! The relay's settings for a call, as a pure function of the SDPs of both legs.
 //!
 //! A live call, the node that stands by for it and the node that takes it over all call
-//! [`relay_orders`], so they cannot disagree. Default orders leave a stream in the kernel.
+//! [`relay_settings`], so they cannot disagree. Default settings leave a stream in the kernel.
 
 use media_types::{DtmfUse, EventFormat, OwnRtcp, Processing};
 use smallvec::SmallVec;
@@ -10,7 +10,7 @@ use super::encryption::{self, LegSdp};
 use super::protections::protections;
 use super::{bit_rates, fax, formats};
 use crate::call::Taps;
-use crate::media::{AudioCodec, Play, StreamKind, StreamOrders};
+use crate::media::{AudioCodec, Play, StreamKind, StreamSettings};
 use crate::routing::{AudioPolicy, DtmfMode};
 use crate::sdp::Direction;
 
@@ -23,13 +23,13 @@ pub(crate) struct AudioServices<'c> {
     /// An application uses DTMF, so each side gets it in its own form.
     pub(super) serves_dtmf: bool,
     pub(super) is_answered: bool,
-    pub(super) sides: [SideWishes<'c>; 2],
+    pub(super) sides: [SideRequests<'c>; 2],
     pub(super) taps: Option<&'c Taps>,
 }
 
 /// The services for one side.
 #[derive(Default)]
-pub(super) struct SideWishes<'c> {
+pub(super) struct SideRequests<'c> {
     pub(super) policy: Option<&'c AudioPolicy>,
     pub(super) dtmf_use: DtmfUse,
     pub(super) play: Option<Play>,
@@ -39,37 +39,37 @@ pub(super) struct SideWishes<'c> {
     pub(super) takes_rtcp: bool,
 }
 
-/// The orders for the first `streams` streams between legs A and B.
-pub(crate) fn relay_orders(
+/// The settings for the first `streams` streams between legs A and B.
+pub(crate) fn relay_settings(
     legs: &[LegSdp<'_>; 2],
     streams: usize,
     services: &AudioServices<'_>,
-) -> SmallVec<[StreamOrders; 1]> {
+) -> SmallVec<[StreamSettings; 1]> {
     let mut all = SmallVec::new();
     let audio: SmallVec<[_; 1]> = (0..streams).map(|index| audio(legs, index)).collect();
     let served = served_stream(legs, &audio);
     for (index, processings) in audio.into_iter().enumerate() {
         let protections = protections(legs, index);
-        let mut orders = StreamOrders { protections, processings };
+        let mut settings = StreamSettings { protections, processings };
         // The relay needs the dynamic payload type of Opus for the MOS. It knows the static ones.
-        let mut formats = orders.processings.iter().flat_map(|side| &side.formats);
+        let mut formats = settings.processings.iter().flat_map(|side| &side.formats);
         let has_opus = formats.any(|format| format.codec == AudioCodec::Opus);
-        let events_differ = events_differ(legs, index, &orders.processings);
-        // If nothing needs the audio, default orders leave the stream in the kernel.
-        if !(services.reads_audio || has_opus || events_differ || orders.converts()) {
-            orders.processings = Default::default();
+        let events_differ = events_differ(legs, index, &settings.processings);
+        // If nothing needs the audio, default settings leave the stream in the kernel.
+        if !(services.reads_audio || has_opus || events_differ || settings.converts()) {
+            settings.processings = Default::default();
         }
-        let sides = &mut orders.processings;
+        let sides = &mut settings.processings;
         if served == Some(index) {
             add_dtmf(services, events_differ, sides);
             add_playback(services, legs, index, sides);
         }
-        if events_differ && !orders.rewrites_all_events() {
-            rewrite_events(&mut orders.processings);
+        if events_differ && !settings.rewrites_all_events() {
+            rewrite_events(&mut settings.processings);
         }
-        let sides = &mut orders.processings;
-        for (side, wishes) in sides.iter_mut().zip(&services.sides) {
-            if let Some(policy) = wishes.policy
+        let sides = &mut settings.processings;
+        for (side, side_requests) in sides.iter_mut().zip(&services.sides) {
+            if let Some(policy) = side_requests.policy
                 && !side.formats.is_empty()
             {
                 policy.apply_to(side);
@@ -84,7 +84,7 @@ pub(crate) fn relay_orders(
                 side.tap = tap.clone();
             }
         }
-        all.push(orders);
+        all.push(settings);
     }
     all
 }
@@ -167,8 +167,8 @@ fn rewrite_events([a, b]: &mut [Processing; 2]) {
 /// Sets what the relay does with each side's DTMF, and the form in which each side receives it.
 fn add_dtmf(services: &AudioServices<'_>, events_differ: bool, sides: &mut [Processing; 2]) {
     let [Some(a), Some(b)] = services.sides.each_ref().map(|side| side.policy) else { return };
-    for (side, wishes) in sides.iter_mut().zip(&services.sides) {
-        side.dtmf_use = wishes.dtmf_use;
+    for (side, side_requests) in sides.iter_mut().zip(&services.sides) {
+        side.dtmf_use = side_requests.dtmf_use;
     }
     let is_used = |side: &Processing| side.dtmf_use != DtmfUse::Pass || !side.convert.is_empty();
     let interworks = [a.dtmf, b.dtmf] != [DtmfMode::Auto; 2] || services.serves_dtmf;
@@ -198,12 +198,12 @@ fn add_rtcp(
         legs.iter().flat_map(|it| [it.our_direction(index), it.their_direction(index)]);
     let is_held = services.is_answered && directions.flatten().any(|it| it != Direction::SendRecv);
     let is_converted = sides.iter().any(|side| !side.convert.is_empty());
-    for ((side, wishes), leg) in sides.iter_mut().zip(&services.sides).zip(legs) {
+    for ((side, side_requests), leg) in sides.iter_mut().zip(&services.sides).zip(legs) {
         let declines = leg.theirs().is_none_or(|sdp| sdp.declines_rtcp(index));
-        if declines || !wishes.takes_rtcp {
+        if declines || !side_requests.takes_rtcp {
             continue;
         }
-        if wishes.policy.is_some_and(|policy| policy.needs_rtcp) {
+        if side_requests.policy.is_some_and(|policy| policy.needs_rtcp) {
             side.rtcp = OwnRtcp::Always;
         } else if is_held || side.play.is_some() || side.keepalive.is_some() {
             side.rtcp = OwnRtcp::InUserspace;
@@ -221,18 +221,18 @@ fn add_playback(
     sides: &mut [Processing; 2],
 ) {
     let pairs = [[&legs[0], &legs[1]], [&legs[1], &legs[0]]];
-    for ((side, wishes), [leg, other]) in sides.iter_mut().zip(&services.sides).zip(pairs) {
-        side.play.clone_from(&wishes.play);
+    for ((side, side_requests), [leg, other]) in sides.iter_mut().zip(&services.sides).zip(pairs) {
+        side.play.clone_from(&side_requests.play);
         let is_held = match leg.our_direction(index) {
             Some(Direction::SendOnly) => true,
             // The peer has refused the hold or cannot be offered it, or its offer was lost with a node.
             Some(Direction::SendRecv) => {
-                other.their_direction(index).is_some_and(|way| !way.receives())
+                other.their_direction(index).is_some_and(|direction| !direction.receives())
             }
             Some(Direction::RecvOnly | Direction::Inactive) | None => false,
         };
         if side.play.is_none() && is_held {
-            side.play.clone_from(&wishes.hold_music);
+            side.play.clone_from(&side_requests.hold_music);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, Header, Sorted, Sorter, SorterLimits};
+use media_dsp::{DtmfEvent, Header, ReorderBuffer, ReorderLimits, Sorted};
 use media_types::{AudioCodec, Digit};
 
 use super::audio::{FRAME_TICKS, Format, TICK, ToBot, codec_of};
@@ -29,10 +29,10 @@ const DYNAMIC_TYPES: std::ops::RangeFrom<u8> = 96..;
 
 type Packet = (Header, Vec<u8>);
 
-/// Call [`Hearing::receive`] for each packet. Call [`Hearing::tick`] for each frame, and then take the
+/// Call [`JitterBuffer::receive`] for each packet. Call [`JitterBuffer::tick`] for each frame, and then take the
 /// frames and digits.
-pub(super) struct Hearing {
-    sorter: Sorter<Packet>,
+pub(super) struct JitterBuffer {
+    reorder_buffer: ReorderBuffer<Packet>,
     timeline: Timeline,
     lag_max: Duration,
     /// A listener gets no DTMF, which may be a PIN.
@@ -101,16 +101,16 @@ impl Timeline {
     }
 }
 
-impl Hearing {
-    pub(super) fn new(now: Instant, format: Format, role: Role) -> Hearing {
-        let limits = SorterLimits {
+impl JitterBuffer {
+    pub(super) fn new(now: Instant, format: Format, role: Role) -> JitterBuffer {
+        let limits = ReorderLimits {
             first_wait: REORDER,
             shortest_wait: REORDER,
             longest_wait: REORDER,
-            ..SorterLimits::SPEECH
+            ..ReorderLimits::SPEECH
         };
-        Hearing {
-            sorter: Sorter::new(limits),
+        JitterBuffer {
+            reorder_buffer: ReorderBuffer::new(limits),
             timeline: Timeline {
                 format,
                 converter: ToBot::new(format),
@@ -142,7 +142,13 @@ impl Hearing {
         }
         // Packets without audio count too, or their sequence numbers would look like a loss.
         let out = |sorted| take(now, sorted, &mut self.timeline, self.digits.as_deref_mut());
-        self.sorter.push(now, header.ssrc, header.sequence, (header, payload.to_vec()), out);
+        self.reorder_buffer.push(
+            now,
+            header.ssrc,
+            header.sequence,
+            (header, payload.to_vec()),
+            out,
+        );
     }
 
     /// Takes the digit of the INFO with this CSeq.
@@ -155,7 +161,8 @@ impl Hearing {
     /// Returns the duration of the audio that it has dropped.
     pub(super) fn tick(&mut self, now: Instant) -> Duration {
         let timeline = &mut self.timeline;
-        self.sorter.expire(now, |sorted| take(now, sorted, timeline, self.digits.as_deref_mut()));
+        self.reorder_buffer
+            .expire(now, |sorted| take(now, sorted, timeline, self.digits.as_deref_mut()));
         if timeline.reached + STALL < now {
             timeline.reached = now;
         }

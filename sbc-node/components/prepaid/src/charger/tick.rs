@@ -1,5 +1,5 @@
-//! The visit of a session: claims it if it is this node's to continue, lets it follow its call, writes its row,
-//! sends its open request, and finds the time of the next visit.
+//! The tick of a session: claims it if it is this node's to continue, lets it follow its call, writes its row,
+//! sends its open request, and finds the time of the next tick.
 
 use std::time::{Duration, Instant};
 
@@ -30,10 +30,10 @@ fn links_of(session: &Session) -> Vec<Link> {
 }
 
 impl Charger {
-    pub(super) fn visit(&mut self, cluster: &dyn Cluster, key: &Key) {
+    pub(super) fn tick(&mut self, cluster: &dyn Cluster, key: &Key) {
         #[cfg(test)]
         {
-            self.visits += 1;
+            self.ticks += 1;
         }
         self.set_timer(key, None);
         self.parked.remove(key);
@@ -154,8 +154,8 @@ impl Charger {
         row: Option<&Session>,
     ) -> Option<Entry> {
         entry.follow_clock(self.now);
-        let look_at = self.follow_question(key, &mut entry);
-        if entry.question.is_some() {
+        let look_at = self.follow_query(key, &mut entry);
+        if entry.query.is_some() {
             self.set_timer(key, look_at);
             return Some(entry);
         }

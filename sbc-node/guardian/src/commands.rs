@@ -23,7 +23,7 @@ pub(crate) struct Charge {
 
 /// Each further line.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) enum Order {
+pub(crate) enum GuardianCommand {
     /// Replaces the report. Without one, the guardian does nothing when the node dies.
     Report(Option<Report>),
     /// The node has left the cluster for good and adds no more addresses, though its process may take

@@ -2,7 +2,7 @@
 
 use sbc_config::interconnect::{Alphabet, NumberType};
 use sbc_contract::sip::{HeaderName, Message, bare_user};
-use sbc_contract::{RETURN_PATH_HEADER, TextContent, TextSender, TextWay};
+use sbc_contract::{RETURN_PATH_HEADER, SmscTarget, TextContent, TextSender};
 use sbc_edge::cluster::keys::lookup;
 use sbc_files::time::Utc;
 use sbc_runtime::text_credit::TextDebit;
@@ -13,14 +13,14 @@ use crate::{pdu, text};
 
 /// A longer text is refused. Few phones join more parts.
 const PARTS_MAX: usize = 10;
-/// The centres of a route among which a waiting text can move.
-const WAYS_MAX: usize = 8;
+/// The SMSCs of a route among which a waiting text can move.
+const TARGETS_MAX: usize = 8;
 const CALL_ID_CHARS_MAX: usize = 128;
 const PLAIN: &str = "text/plain;charset=UTF-8";
 /// The characters of a text that its receipt repeats.
 const QUOTED_MAX: usize = 40;
 
-/// A message on its way to the centre.
+/// A message on its way to the SMSC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Outgoing {
@@ -40,14 +40,14 @@ pub(crate) struct Outgoing {
     /// `None` in the rows of earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) owner: Option<Owner>,
-    /// The centres that may take it, if its route has several.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ways: Vec<CentreWay>,
+    /// The SMSCs that may take it, if its route has several.
+    #[serde(rename = "ways", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) targets: Vec<StoredSmscTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moves: Option<Moves>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) debit: Option<TextDebit>,
-    /// The centre has not responded to a part.
+    /// The SMSC has not responded to a part.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unconfirmed: bool,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Owner {
     pub(crate) call_id: String,
 }
 
-/// The past of a text at other centres.
+/// The past of a text at other SMSCs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Moves {
@@ -72,11 +72,12 @@ pub(crate) struct Moves {
     pub(crate) errors: u32,
 }
 
-/// A centre, with the numbers in the form of its trunk.
+/// An SMSC, with the numbers in the form of its trunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CentreWay {
-    pub(crate) centre: String,
+pub(crate) struct StoredSmscTarget {
+    #[serde(rename = "centre")]
+    pub(crate) smsc: String,
     pub(crate) from: String,
     pub(crate) to: String,
 }
@@ -88,11 +89,11 @@ impl Owner {
     }
 }
 
-impl CentreWay {
-    fn of(TextWay { centre, from, to }: &TextWay) -> Option<CentreWay> {
+impl StoredSmscTarget {
+    fn of(SmscTarget { smsc, from, to }: &SmscTarget) -> Option<StoredSmscTarget> {
         let [from, to] = [from, to].map(|user| bare_user(user, false).into_owned());
         check_addresses(&from, &to).ok()?;
-        Some(CentreWay { centre: centre.clone(), from, to })
+        Some(StoredSmscTarget { smsc: smsc.clone(), from, to })
     }
 }
 
@@ -102,7 +103,7 @@ impl CentreWay {
 pub(crate) struct Submitted {
     #[serde(flatten)]
     pub(crate) message: Outgoing,
-    /// The centre's id in lower case, with its leading zeros.
+    /// The SMSC's id in lower case, with its leading zeros.
     pub(crate) id: String,
     pub(crate) share: Option<Share>,
 }
@@ -154,9 +155,10 @@ impl Outgoing {
         if text::split(text, alphabet).1.len() > PARTS_MAX {
             return Err((413, "Text Too Long"));
         }
-        let ways = sender.map_or(&[][..], |sender| &sender.ways);
-        let mut ways: Vec<CentreWay> = ways.iter().filter_map(CentreWay::of).collect();
-        ways.truncate(if ways.len() > 1 { WAYS_MAX } else { 0 });
+        let targets = sender.map_or(&[][..], |sender| &sender.targets);
+        let mut targets: Vec<StoredSmscTarget> =
+            targets.iter().filter_map(StoredSmscTarget::of).collect();
+        targets.truncate(if targets.len() > 1 { TARGETS_MAX } else { 0 });
         let owner = sender.map(|sender| Owner {
             trunk: sender.trunk.clone(),
             user: sender.user.clone(),
@@ -170,7 +172,7 @@ impl Outgoing {
             text: text.to_owned(),
             imdn,
             owner,
-            ways,
+            targets,
             return_path: request
                 .other(RETURN_PATH_HEADER)
                 .filter(|it| !it.is_empty())
@@ -183,7 +185,7 @@ impl Outgoing {
         self.moves.unwrap_or_default().count
     }
 
-    /// The name of those that take one turn at the centre together: a tenant, or else a user or a trunk.
+    /// The name of those that take one turn at the SMSC together: a tenant, or else a user or a trunk.
     pub(crate) fn share(&self) -> &str {
         match &self.owner {
             Some(owner) if owner.tenant.is_empty() => owner.name(),
@@ -203,7 +205,7 @@ impl Outgoing {
     pub(crate) fn shortened(&self) -> Outgoing {
         let mut text: String = self.text.chars().take(QUOTED_MAX).collect();
         text.extend((text.len() < self.text.len()).then_some('…'));
-        Outgoing { text, ways: Vec::new(), ..self.clone() }
+        Outgoing { text, targets: Vec::new(), ..self.clone() }
     }
 
     /// The receipt for the sender, from the recipient's number. `None` if the sender of CPIM wants none.
@@ -276,12 +278,12 @@ fn text_of<'b>(content_type: &'b str, body: &'b str) -> Option<(&'b str, Option<
             .filter(|it| it.len() <= 128 && it.bytes().all(is_plain))
             .map(str::to_owned)
     };
-    let imdn = content.cpim_header("Disposition-Notification").and_then(|wishes| {
+    let imdn = content.cpim_header("Disposition-Notification").and_then(|requested| {
         Some(Imdn {
             id: token("Message-ID")?,
             time: token("DateTime")?,
-            on_success: wishes.contains("positive-delivery"),
-            on_failure: wishes.contains("negative-delivery"),
+            on_success: requested.contains("positive-delivery"),
+            on_failure: requested.contains("negative-delivery"),
         })
     });
     Some((content.text, imdn))

@@ -15,9 +15,9 @@ const MARGIN: Duration = Duration::from_millis(20);
 /// Each wait in vain shortens the patience by this much, because it only adds delay.
 const DECAY: Duration = Duration::from_millis(2);
 
-/// The limits of a [`Sorter`].
+/// The limits of a [`ReorderBuffer`].
 #[derive(Clone, Copy, Debug)]
-pub struct SorterLimits {
+pub struct ReorderLimits {
     /// The wait for a missing packet: at first, and the range in which it follows the network.
     pub first_wait: Duration,
     pub shortest_wait: Duration,
@@ -26,9 +26,9 @@ pub struct SorterLimits {
     pub misorder: u8,
 }
 
-impl SorterLimits {
+impl ReorderLimits {
     /// For a conversation, which suffers from delay. `misorder` is that of RFC 3550 §A.1.
-    pub const SPEECH: SorterLimits = SorterLimits {
+    pub const SPEECH: ReorderLimits = ReorderLimits {
         first_wait: Duration::from_millis(50),
         shortest_wait: Duration::from_millis(20),
         longest_wait: Duration::from_millis(120),
@@ -36,7 +36,7 @@ impl SorterLimits {
     };
 }
 
-/// A packet that leaves a [`Sorter`].
+/// A packet that leaves a [`ReorderBuffer`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Sorted<T> {
     /// It follows the packets before it, or is the first of its sender.
@@ -47,11 +47,11 @@ pub enum Sorted<T> {
     Late(T),
 }
 
-/// Call [`Sorter::push`] for each packet, and [`Sorter::expire`] at [`Sorter::deadline`].
+/// Call [`ReorderBuffer::push`] for each packet, and [`ReorderBuffer::expire`] at [`ReorderBuffer::deadline`].
 /// Duplicates are dropped.
 #[derive(Debug)]
-pub struct Sorter<T> {
-    limits: SorterLimits,
+pub struct ReorderBuffer<T> {
+    limits: ReorderLimits,
     patience: Duration,
     ssrc: Option<u32>,
     /// The sequence number that may leave next.
@@ -71,9 +71,9 @@ struct Held<T> {
     packet: T,
 }
 
-impl<T> Sorter<T> {
-    pub fn new(limits: SorterLimits) -> Sorter<T> {
-        Sorter {
+impl<T> ReorderBuffer<T> {
+    pub fn new(limits: ReorderLimits) -> ReorderBuffer<T> {
+        ReorderBuffer {
             limits,
             patience: limits.first_wait,
             ssrc: None,
@@ -95,7 +95,11 @@ impl<T> Sorter<T> {
     ) {
         if !self.continues(ssrc, sequence) {
             self.flush(&mut out);
-            *self = Sorter { ssrc: Some(ssrc), next: sequence, ..Sorter::new(self.limits) };
+            *self = ReorderBuffer {
+                ssrc: Some(ssrc),
+                next: sequence,
+                ..ReorderBuffer::new(self.limits)
+            };
         }
         match self.ahead(sequence) {
             0 => {
@@ -105,9 +109,9 @@ impl<T> Sorter<T> {
                 self.drain(&mut out);
             }
             ahead @ 1.. => {
-                let place =
+                let position =
                     self.held.binary_search_by_key(&ahead, |held| self.ahead(held.sequence));
-                if let Err(index) = place {
+                if let Err(index) = position {
                     self.held.insert(index, Held { sequence, arrived_at: now, packet });
                 }
                 if self.held.len() > HELD_MAX {
@@ -203,14 +207,15 @@ mod tests {
     /// result with its time.
     fn sorted(arrivals: &[(u64, u16)]) -> Vec<(u64, Sorted<u16>)> {
         let began = Instant::now();
-        let mut sorter = Sorter::new(SorterLimits::SPEECH);
+        let mut reorder_buffer = ReorderBuffer::new(ReorderLimits::SPEECH);
         let mut results = Vec::new();
         for ms in 0..arrivals.iter().map(|(ms, _)| ms + 200).max().unwrap_or(0) {
             let now = began + Duration::from_millis(ms);
             for (_, sequence) in arrivals.iter().filter(|(at, _)| *at == ms) {
-                sorter.push(now, 1, *sequence, *sequence, |result| results.push((ms, result)));
+                reorder_buffer
+                    .push(now, 1, *sequence, *sequence, |result| results.push((ms, result)));
             }
-            sorter.expire(now, |result| results.push((ms, result)));
+            reorder_buffer.expire(now, |result| results.push((ms, result)));
         }
         results
     }

@@ -1,26 +1,26 @@
-//! The call in which a bot briefs a person, before it joins that person with its caller by an attended
+//! The call in which a bot consults a person, before it joins that person with its caller by an attended
 //! transfer. Its INVITE names the bot's dialog with the caller in Target-Dialog (RFC 4538).
 //!
 //! The target is reached as that of the bot's REFER would be: by the rules of the first call's owner, and
 //! at that owner's cost.
 
-use super::invite::{self, Accepted, Briefing, NewCall, Treatment};
+use super::invite::{self, Accepted, ConsultingCall, NewCall, Treatment};
 use crate::call::BridgedDial;
 use crate::env::{Candidate, Cx, Refuse};
 use crate::sip::{self, Edit, HeaderName, Message};
 
 impl Candidate {
     /// Accepts the INVITE without a plan. Its target comes to the gate as the call's first redirection.
-    pub(super) fn brief(
+    pub(super) fn start_consultation(
         mut self: Box<Self>,
         cx: &mut Cx<'_>,
-        briefing: Box<Briefing>,
+        consulting_call: Box<ConsultingCall>,
         calls: usize,
     ) -> Option<NewCall> {
         if let Err(refuse) = invite::check(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
-        if let Some(dial) = &briefing.dial {
+        if let Some(dial) = &consulting_call.dial {
             let Some(invite) = presenting_caller(cx, &self.request.message, dial) else {
                 return self.refused(cx, Refuse::new(500, ""));
             };
@@ -32,7 +32,11 @@ impl Candidate {
             Err(reject) => return self.refused(cx, reject.into()),
         };
         let accepted = Accepted::unrouted(&self, permit);
-        Some(NewCall { candidate: self, accepted, service: Treatment::Brief(briefing) })
+        Some(NewCall {
+            candidate: self,
+            accepted,
+            service: Treatment::Consultation(consulting_call),
+        })
     }
 }
 

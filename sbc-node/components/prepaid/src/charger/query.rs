@@ -12,7 +12,7 @@ use sbc_diameter::{CreditAnswer, PeerState, SUCCESS};
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use sbc_store::table::Row;
 
-use super::entry::{Asker, Entry, Exchange, Question};
+use super::entry::{Asker, CreditQuery, Entry, Exchange};
 use super::{Charger, Key};
 use crate::contract::{Output, Ticket};
 use crate::index::Link;
@@ -54,7 +54,7 @@ impl Charger {
         }
         session.take_clock(self.now.offset_ms);
         let mut entry = Entry::new(session, self.now);
-        entry.question = Some(Question { asker, asked_at: self.now.at });
+        entry.query = Some(CreditQuery { asker, asked_at: self.now.at });
         self.add(entry);
     }
 
@@ -82,8 +82,8 @@ impl Charger {
     }
 
     /// Sends the first request, or stops waiting for its answer. Returns the time at which to look again.
-    pub(super) fn follow_question(&mut self, key: &Key, entry: &mut Entry) -> Option<Instant> {
-        let asked_at = entry.question?.asked_at;
+    pub(super) fn follow_query(&mut self, key: &Key, entry: &mut Entry) -> Option<Instant> {
+        let asked_at = entry.query?.asked_at;
         if let Exchange::Sent { route, slow_at } = &entry.exchange {
             if self.now.at < *slow_at {
                 return Some(*slow_at);
@@ -112,7 +112,7 @@ impl Charger {
     /// The first request is slow or lost. A call asks the next peer in a session of its own. A text does not,
     /// because it could be debited twice.
     pub(super) fn stop_waiting(&mut self, entry: &mut Entry) {
-        let Some(Question { asker: Asker::Core(_), .. }) = entry.question else {
+        let Some(CreditQuery { asker: Asker::Core(_), .. }) = entry.query else {
             return self.reply_without_answer(entry);
         };
         let Session { call, parties, .. } = &entry.session;
@@ -122,7 +122,7 @@ impl Charger {
         }
         next.take_clock(self.now.offset_ms);
         let mut next = Entry::new(next, self.now);
-        next.question = entry.question.take();
+        next.query = entry.query.take();
         next.tried = std::mem::take(&mut entry.tried);
         entry.session.end(0);
         self.add(next);
@@ -137,7 +137,7 @@ impl Charger {
 
     /// A call or a text that goes on without an answer keeps its session, and is charged when a server is back.
     fn reply_without_answer(&mut self, entry: &mut Entry) {
-        self.settle_question(entry, self.without_answer());
+        self.settle_query(entry, self.without_answer());
     }
 
     /// Replies by the answer that the session has just taken. A text has asked for so many parts.
@@ -154,11 +154,11 @@ impl Charger {
             SUCCESS | CREDIT_LIMIT_REACHED => Err(402),
             _ => Err(403),
         };
-        self.settle_question(entry, result);
+        self.settle_query(entry, result);
     }
 
-    fn settle_question(&mut self, entry: &mut Entry, result: Result<(), u16>) {
-        let Some(Question { asker, .. }) = entry.question.take() else { return };
+    fn settle_query(&mut self, entry: &mut Entry, result: Result<(), u16>) {
+        let Some(CreditQuery { asker, .. }) = entry.query.take() else { return };
         let session = &mut entry.session;
         if let Asker::Core(_) = asker {
             // A party pays only for its last target.
@@ -182,7 +182,7 @@ impl Charger {
     pub(super) fn end_unused(&mut self, call: CallId, payer: &Parties) {
         for key in self.sessions.find(Link::Call(call)) {
             let Some(entry) = self.own.get_mut(key) else { continue };
-            if entry.question.is_none() && entry.session.parties.has_payer_of(payer) {
+            if entry.query.is_none() && entry.session.parties.has_payer_of(payer) {
                 entry.session.end(0);
                 self.due.insert(key.clone());
             }

@@ -71,13 +71,13 @@ pub(super) fn show_queue(
     callee: Option<&UserId>,
     dialog: &mut Dialog,
 ) {
-    let visit = billing.queue.as_ref().filter(|_| billing.is_offer() && to.trunk.config.users);
-    let (Some(visit), Some(callee)) = (visit, callee) else { return };
+    let entry = billing.queue.as_ref().filter(|_| billing.is_offer() && to.trunk.config.users);
+    let (Some(entry), Some(callee)) = (entry, callee) else { return };
     // The name of a queue is an extension, which no other tenant may see.
     if to.numbers.is_apart {
         return;
     }
-    let queue = UserId::new(&*visit.queue);
+    let queue = UserId::new(&*entry.queue);
     // A registered PBX finds its extension in To.
     let registrar = cx.users.registrar.as_ref();
     if !registrar.is_some_and(|it| it.is_in_block(&to.numbers.ruri, callee.domain())) {
@@ -85,7 +85,7 @@ pub(super) fn show_queue(
         let name = escape_user(queue.name());
         dialog.remote = format!("<{scheme}:{name}@{}>", queue.domain()).into();
     }
-    let label = queue_plan(cx).and_then(|plan| plan.queue(&visit.queue)?.label.as_deref());
+    let label = queue_plan(cx).and_then(|plan| plan.queue(&entry.queue)?.label.as_deref());
     if let Some(from) = label.and_then(|label| labelled(label, &dialog.local)) {
         dialog.local = from.into();
     }

@@ -1,4 +1,4 @@
-//! The rows of one message centre, and all else that the parts of its gateway share.
+//! The rows of one SMSC, and all else that the parts of its gateway share.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,22 +6,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use sbc_config::interconnect::CentreConfig;
+use sbc_config::interconnect::SmscConfig;
 use sbc_contract::{ClockStep, WallClock};
 use sbc_table::item_kinds::*;
-use sbc_table::{Claim, JsonRow, Kind, Row, RowNews, Table, Terms, Write};
+use sbc_table::{Claim, JsonRow, Kind, Row, RowUpdates, Table, Terms, Write};
 use serde::{Deserialize, Serialize};
 
-use crate::contract::{Fates, Output};
-use crate::letter::{Incoming, Outgoing, Submitted};
+use crate::contract::{DeliveryCounts, Output};
 use crate::matching::Base;
 use crate::receipt::{Receipt, Tally};
+use crate::short_message::{Incoming, Outgoing, Submitted};
 use crate::turns::{Turns, recipient};
 use crate::writes::{Batch, Writes};
 
-/// The holder ends the wait of a text long before. This removes only the texts of a centre that is gone.
+/// The holder ends the wait of a text long before. This removes only the texts of an SMSC that is gone.
 pub(crate) const WAITING_TTL: Option<Duration> = Some(Duration::from_secs(30 * 24 * 3_600));
-/// The last places of a folder are kept for the shares that have fewer than [`FEW`] messages in it.
+/// The last slots of a queue are kept for the shares that have fewer than [`FEW`] messages in it.
 const RESERVE: usize = 2_000;
 const FEW: usize = 100;
 /// The time for which a row waits for a receipt or a part.
@@ -47,7 +47,7 @@ rows! {
     Receipt => SMS_UNMATCHED,
 }
 
-/// The base that the centre has proved last, for each of [`Receipt::ids`].
+/// The base that the SMSC has proved last, for each of [`Receipt::ids`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bases(pub(crate) [Option<Base>; 2]);
 
@@ -88,7 +88,7 @@ pub(crate) struct Parts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Joined(pub(crate) VecDeque<u64>);
 
-/// The failures of a text at this centre, as far as this node has seen them.
+/// The failures of a text at this SMSC, as far as this node has seen them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tries {
     pub(crate) errors: u32,
@@ -97,7 +97,7 @@ pub(crate) struct Tries {
     pub(crate) losses: u32,
 }
 
-/// A folder of messages that wait for their turn.
+/// A queue of messages that wait for their turn.
 #[derive(Debug)]
 pub(crate) struct Queue<R> {
     pub(crate) rows: Table<R>,
@@ -105,8 +105,8 @@ pub(crate) struct Queue<R> {
 }
 
 impl<R: Row> Queue<R> {
-    fn within(folder: &str) -> Queue<R> {
-        Queue { rows: Table::within(folder), turns: Turns::default() }
+    fn within(key_prefix: &str) -> Queue<R> {
+        Queue { rows: Table::within(key_prefix), turns: Turns::default() }
     }
 
     /// Whether a share may add a message, beside some that are being written.
@@ -119,8 +119,8 @@ impl<R: Row> Queue<R> {
     }
 
     /// Returns the keys that have changed.
-    fn take(&mut self, news: &RowNews, share: fn(&Table<R>, &str) -> String) -> Vec<String> {
-        let keys = Vec::from_iter(self.rows.take(news).into_keys());
+    fn take(&mut self, updates: &RowUpdates, share: fn(&Table<R>, &str) -> String) -> Vec<String> {
+        let keys = Vec::from_iter(self.rows.take(updates).into_keys());
         for key in &keys {
             match self.rows.value(key) {
                 Some(_) => self.turns.add(key, || share(&self.rows, key)),
@@ -131,7 +131,7 @@ impl<R: Row> Queue<R> {
     }
 }
 
-/// The two folders of messages for users.
+/// The two queues of messages for users.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ForUsers {
     Texts,
@@ -155,49 +155,49 @@ pub(crate) enum Step {
     Desk,
 }
 
-/// The result of storing a message of the centre.
+/// The result of storing a message of the SMSC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Stored,
-    /// The centre is to repeat it.
+    /// The SMSC is to repeat it.
     Later,
     Never,
 }
 
-pub(crate) struct Folders {
-    pub(crate) config: CentreConfig,
+pub(crate) struct SharedState {
+    pub(crate) config: SmscConfig,
     pub(crate) node: u64,
     pub(crate) now: WallClock,
     pub(crate) live_nodes: Vec<u64>,
     pub(crate) rng: StdRng,
-    pub(crate) fates: Fates,
+    pub(crate) counts: DeliveryCounts,
     pub(crate) writes: Writes<Step>,
     pub(crate) out: VecDeque<Output>,
     /// The gateway's address, which stands for its trunk. It is the key of the claim and in `bases`, and
-    /// the folder in all other tables.
-    pub(crate) centre: String,
+    /// the key prefix in all other tables.
+    pub(crate) smsc: String,
     pub(crate) claim: Claim,
     pub(crate) bases: Table<Bases>,
     pub(crate) outgoing: Queue<Outgoing>,
     /// By the keys of `outgoing`.
     pub(crate) tries: BTreeMap<String, Tries>,
-    /// The outgoing texts of each other centre, by their keys.
+    /// The outgoing texts of each other SMSC, by their keys.
     elsewhere: BTreeMap<String, BTreeMap<String, Bytes>>,
     pub(crate) incoming: Queue<Incoming>,
     pub(crate) reports: Queue<Report>,
     pub(crate) parts: Table<Parts>,
     pub(crate) joined: Table<Joined>,
-    /// Messages that wait for their receipt, by the centre's id.
+    /// Messages that wait for their receipt, by the SMSC's id.
     pub(crate) submitted: Table<Submitted>,
     pub(crate) closed: Table<Closed>,
     /// Long messages of which only some parts have had their receipt.
     pub(crate) tallies: Table<Tally>,
-    /// Receipts of the centre that fit several messages, or have come long before a response.
+    /// Receipts of the SMSC that fit several messages, or have come long before a response.
     pub(crate) unmatched: Table<Receipt>,
     serial: u32,
 }
 
-impl Folders {
+impl SharedState {
     /// The time that has passed since one in a row, whose clock had this offset.
     pub(crate) fn since_ms(&self, mut time_ms: u64, offset_ms: Option<i64>) -> u64 {
         if let Some(step) = ClockStep::between(offset_ms, self.now.offset_ms) {
@@ -206,69 +206,69 @@ impl Folders {
         self.now.unix_ms.saturating_sub(time_ms)
     }
 
-    pub(crate) fn new(config: CentreConfig, node: u64, now: WallClock, seed: u64) -> Folders {
-        let centre = config.peer.ip().to_string();
-        let folder = &format!("{centre}/");
-        Folders {
+    pub(crate) fn new(config: SmscConfig, node: u64, now: WallClock, seed: u64) -> SharedState {
+        let smsc = config.peer.ip().to_string();
+        let key_prefix = &format!("{smsc}/");
+        SharedState {
             config,
             node,
             now,
             live_nodes: Vec::new(),
             rng: StdRng::seed_from_u64(seed),
-            fates: Fates::default(),
+            counts: DeliveryCounts::default(),
             writes: Writes::new(),
             out: VecDeque::new(),
-            claim: Claim::new(&SMS_BINDS, &centre, node),
-            centre,
+            claim: Claim::new(&SMS_BINDS, &smsc, node),
+            smsc,
             bases: Table::default(),
-            outgoing: Queue::within(folder),
+            outgoing: Queue::within(key_prefix),
             tries: BTreeMap::new(),
             elsewhere: BTreeMap::new(),
-            incoming: Queue::within(folder),
-            reports: Queue::within(folder),
-            parts: Table::within(folder),
-            joined: Table::within(folder),
-            submitted: Table::within(folder),
-            closed: Table::within(folder),
-            tallies: Table::within(folder),
-            unmatched: Table::within(folder),
+            incoming: Queue::within(key_prefix),
+            reports: Queue::within(key_prefix),
+            parts: Table::within(key_prefix),
+            joined: Table::within(key_prefix),
+            submitted: Table::within(key_prefix),
+            closed: Table::within(key_prefix),
+            tallies: Table::within(key_prefix),
+            unmatched: Table::within(key_prefix),
             serial: 0,
         }
     }
 
-    pub(crate) fn take(&mut self, news: &RowNews) {
-        self.claim.take(news);
-        self.bases.take(news);
+    pub(crate) fn take(&mut self, updates: &RowUpdates) {
+        self.claim.take(updates);
+        self.bases.take(updates);
         let of_sender = |rows: &Table<Outgoing>, key: &str| {
             rows.get(key).map(|message| message.share().to_owned()).unwrap_or_default()
         };
-        for key in self.outgoing.take(news, of_sender) {
+        for key in self.outgoing.take(updates, of_sender) {
             self.tries.remove(&key);
         }
-        self.take_elsewhere(news);
-        self.incoming.take(news, |_, key| recipient(key).to_owned());
-        self.reports.take(news, |_, key| recipient(key).to_owned());
-        self.joined.take(news);
-        self.parts.take(news);
-        self.submitted.take(news);
-        self.closed.take(news);
-        self.tallies.take(news);
-        self.unmatched.take(news);
-        for (name, is_applied) in &news.written {
+        self.take_elsewhere(updates);
+        self.incoming.take(updates, |_, key| recipient(key).to_owned());
+        self.reports.take(updates, |_, key| recipient(key).to_owned());
+        self.joined.take(updates);
+        self.parts.take(updates);
+        self.submitted.take(updates);
+        self.closed.take(updates);
+        self.tallies.take(updates);
+        self.unmatched.take(updates);
+        for (name, is_applied) in &updates.written {
             self.writes.written(name, *is_applied);
         }
     }
 
-    fn take_elsewhere(&mut self, news: &RowNews) {
-        if news.are_all {
+    fn take_elsewhere(&mut self, updates: &RowUpdates) {
+        if updates.are_all {
             self.elsewhere.clear();
         }
-        for (name, value) in &news.changes {
-            let place = SMS_OUTGOING.key(name.as_bytes()).and_then(|rest| rest.split_once('/'));
-            let Some((centre, key)) = place.filter(|(centre, _)| *centre != self.centre) else {
+        for (name, value) in &updates.changes {
+            let location = SMS_OUTGOING.key(name.as_bytes()).and_then(|rest| rest.split_once('/'));
+            let Some((smsc, key)) = location.filter(|(smsc, _)| *smsc != self.smsc) else {
                 continue;
             };
-            let keys = self.elsewhere.entry(centre.to_owned()).or_default();
+            let keys = self.elsewhere.entry(smsc.to_owned()).or_default();
             match value {
                 Some(value) => keys.insert(key.to_owned(), value.clone()),
                 None => keys.remove(key),
@@ -276,33 +276,33 @@ impl Folders {
         }
     }
 
-    /// Whether another centre has a later form of a text, because a holder has died within its move.
+    /// Whether another SMSC has a later form of a text, because a holder has died within its move.
     pub(crate) fn has_moved(&self, key: &str, message: &Outgoing) -> bool {
         let others = self.elsewhere.values().filter_map(|texts| Outgoing::decode(texts.get(key)?));
         others.map(|other| other.move_count()).any(|count| count > message.move_count())
     }
 
-    /// The deletion of the row that a text has left behind at its former centre. The text must not leave before
+    /// The deletion of the row that a text has left behind at its former SMSC. The text must not leave before
     /// it, or the next holder there would find no sign of the move.
     pub(crate) fn end_of_move(&self, key: &str, message: &Outgoing) -> Option<Write> {
-        self.elsewhere.iter().find_map(|(centre, texts)| {
+        self.elsewhere.iter().find_map(|(smsc, texts)| {
             let value = texts.get(key)?;
             let other = Outgoing::decode(value)?;
             let is_left = other.parts_sent == 0 && other.move_count() < message.move_count();
-            let name = SMS_OUTGOING.name(&format!("{centre}/{key}"));
+            let name = SMS_OUTGOING.name(&format!("{smsc}/{key}"));
             is_left.then(|| Write { name, value: None, terms: Terms::InPlaceOf(value.clone()) })
         })
     }
 
-    /// Whether a live node is bound to a centre.
-    pub(crate) fn is_bound(&self, centre: &str) -> bool {
-        self.claim.bound_node(centre, &self.live_nodes).is_some()
+    /// Whether a live node is bound to an SMSC.
+    pub(crate) fn is_bound(&self, smsc: &str) -> bool {
+        self.claim.bound_node(smsc, &self.live_nodes).is_some()
     }
 
-    /// Whether another centre can take over a text now.
-    pub(crate) fn is_open(&self, centre: &str) -> bool {
-        let waiting = self.elsewhere.get(centre).map_or(0, BTreeMap::len);
-        centre != self.centre && self.is_bound(centre) && waiting + RESERVE < SMS_OUTGOING.rows_max
+    /// Whether another SMSC can take over a text now.
+    pub(crate) fn is_open(&self, smsc: &str) -> bool {
+        let waiting = self.elsewhere.get(smsc).map_or(0, BTreeMap::len);
+        smsc != self.smsc && self.is_bound(smsc) && waiting + RESERVE < SMS_OUTGOING.rows_max
     }
 
     pub(crate) fn begin(&mut self, step: Step, write: Write) {
@@ -312,7 +312,7 @@ impl Folders {
     /// The key for a new message. Keys sort by time, and end with the recipient, whose messages keep
     /// their order. If the clock's offset is known, it follows the node's id, after an `@`.
     pub(crate) fn next_key(&mut self, to: &str) -> String {
-        let Folders { node, serial, now, .. } = *self;
+        let SharedState { node, serial, now, .. } = *self;
         self.serial = (serial + 1) % 1_000_000;
         let clock = now.offset_ms.map(|offset_ms| format!("@{offset_ms}")).unwrap_or_default();
         format!("{:013}-{serial:06}-{node}{clock} {to}", now.unix_ms)
@@ -326,7 +326,7 @@ impl Folders {
     }
 }
 
-/// Adds a row that expires to a batch, if its folder has room.
+/// Adds a row that expires to a batch, if its table has room.
 pub(crate) fn add<R: Row>(batch: &mut Batch, table: &Table<R>, key: &str, row: &R) -> Verdict {
     if !table.has_room_for(key) {
         return Verdict::Later;

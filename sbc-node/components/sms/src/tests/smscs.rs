@@ -1,12 +1,12 @@
-//! Centres that differ in their accounts, and that are slow, fail or are gone.
+//! SMSCs that differ in their accounts, and that are slow, fail or are gone.
 
 use std::time::Duration;
 
 use rusmpp::CommandStatus::*;
 use rusmpp::{Command, Pdu};
 use sbc_base::secret::Secret;
-use sbc_config::interconnect::{Alphabet, BindMode, CentreConfig, NumberType};
-use sbc_contract::{TextFate, TextWay};
+use sbc_config::interconnect::{Alphabet, BindMode, NumberType, SmscConfig};
+use sbc_contract::{DeliveryStatus, SmscTarget};
 
 use super::alone::Alone;
 use super::{MOBILE, config};
@@ -19,17 +19,17 @@ fn refuses_connections(alone: &mut Alone) {
     alone.run(Some(Input::Closed("refused".to_owned())));
 }
 
-fn with_second_centre(alone: &mut Alone) {
-    let way = |centre: &str, to: &str| TextWay {
-        centre: centre.into(),
+fn with_second_smsc(alone: &mut Alone) {
+    let target = |smsc: &str, to: &str| SmscTarget {
+        smsc: smsc.into(),
         from: "+4930".into(),
         to: to.into(),
     };
-    alone.sender.ways = vec![way("127.128.0.1", MOBILE), way(SECOND, "015100001")];
+    alone.sender.targets = vec![target("127.128.0.1", MOBILE), target(SECOND, "015100001")];
     alone.put(&format!("sms/bind/{SECOND}"), r#"{"node":2,"is_bound":true}"#);
 }
 
-fn is_at_second_centre(alone: &Alone) -> bool {
+fn is_at_second_smsc(alone: &Alone) -> bool {
     let mut rows = alone.memory.rows().filter(|(name, _)| name.starts_with("sms/out/"));
     let is_moved = rows.next().is_some_and(|(name, value)| {
         name.contains(SECOND)
@@ -40,7 +40,7 @@ fn is_at_second_centre(alone: &Alone) -> bool {
 
 #[test]
 fn the_keys_of_an_account_shape_its_submits() {
-    let mut alone = Alone::with(CentreConfig {
+    let mut alone = Alone::with(SmscConfig {
         alphabet: Alphabet::Latin1,
         source: NumberType { ton: Some(2), npi: Some(8) },
         destination: NumberType { ton: None, npi: Some(0) },
@@ -56,14 +56,14 @@ fn the_keys_of_an_account_shape_its_submits() {
     assert_eq!(submit.destination_addr.as_str(), &MOBILE[1..]);
     assert_eq!(submit.validity_period.as_str(), "000001010101000R");
     assert_eq!(&submit.short_message()[..], b"@\xfc");
-    let account = CentreConfig { password: Secret::new("more than eight"), ..config() };
+    let account = SmscConfig { password: Secret::new("more than eight"), ..config() };
     assert_eq!(pdu::bind(&account), b"\0more than eight\0\0\x34\0\0\0");
 }
 
 #[test]
 fn the_window_and_the_rate_hold_submits_back() {
     let spacing = Duration::from_secs(2);
-    let mut alone = Alone::with(CentreConfig { window: 2, spacing, ..config() }).binds();
+    let mut alone = Alone::with(SmscConfig { window: 2, spacing, ..config() }).binds();
     (0..4).for_each(|n| alone.write(n, &format!("+491510000{n}"), "hi"));
     let open = [0, 1, 1, 2].map(|seconds| {
         alone.pass_s(seconds);
@@ -76,7 +76,7 @@ fn the_window_and_the_rate_hold_submits_back() {
 
 #[test]
 fn separate_binds_submit_on_one_connection_and_receive_on_the_other() {
-    let alone = Alone::with(CentreConfig { bind: BindMode::Separate, ..config() });
+    let alone = Alone::with(SmscConfig { bind: BindMode::Separate, ..config() });
     let binds = Vec::from_iter(alone.sent.iter().filter_map(Command::pdu));
     assert!(matches!(binds[..], [Pdu::BindTransmitter(_), Pdu::BindReceiver(_)]));
     let mut alone = alone.binds();
@@ -103,7 +103,7 @@ fn a_passing_error_is_tried_again_for_about_an_hour() {
             alone.live_s(1);
         }
         alone.refuse(status);
-        assert_eq!(alone.fates(), [(TextFate::Refused, 0)]);
+        assert_eq!(alone.fates(), [(DeliveryStatus::Refused, 0)]);
         assert_eq!(alone.read(200), ["Not delivered"]);
     }
 }
@@ -123,7 +123,7 @@ fn a_slow_response_is_waited_for_and_a_missing_one_is_reported_without_a_repetit
     alone.live_s(60);
     assert_eq!((alone.submits().len(), alone.is_connected), (1, true));
     assert_eq!(alone.read(200), ["Not confirmed"]);
-    assert_eq!(alone.fates().last(), Some(&(TextFate::Unconfirmed, 1)));
+    assert_eq!(alone.fates().last(), Some(&(DeliveryStatus::Unconfirmed, 1)));
 }
 
 #[test]
@@ -166,14 +166,14 @@ fn smpp34_4_2_a_stop_and_new_settings_wait_for_the_open_responses_and_unbind() {
 #[test]
 fn without_a_bind_a_text_goes_to_the_next_target_or_waits_and_moves() {
     let mut alone = Alone::new();
-    with_second_centre(&mut alone);
+    with_second_smsc(&mut alone);
     alone.sender.has_next = true;
     alone.write(1, MOBILE, "hi");
     alone.sender.has_next = false;
     alone.write(2, MOBILE, "hi");
-    assert_eq!((&alone.responses[..], is_at_second_centre(&alone)), (&[503, 202][..], false));
+    assert_eq!((&alone.responses[..], is_at_second_smsc(&alone)), (&[503, 202][..], false));
     refuses_connections(&mut alone);
-    assert!(is_at_second_centre(&alone));
+    assert!(is_at_second_smsc(&alone));
 }
 
 #[test]
@@ -183,11 +183,11 @@ fn the_next_holder_ends_a_move_and_does_not_send_the_text() {
     alone.put("sms/out/127.128.0.1/9000 a", &format!("{row}}}"));
     alone.put(&format!("sms/out/{SECOND}/9000 a"), &format!(r#"{row},"moves":{{"count":1}}}}"#));
     let alone = alone.binds();
-    assert!(alone.sent.is_empty() && is_at_second_centre(&alone));
+    assert!(alone.sent.is_empty() && is_at_second_smsc(&alone));
 }
 
 #[test]
-fn a_text_that_has_come_from_another_centre_leaves_no_row_there() {
+fn a_text_that_has_come_from_another_smsc_leaves_no_row_there() {
     let mut alone = Alone::new();
     let row = r#"{"from":"+4930","to":"015100001","text":"hi""#;
     alone.put(&format!("sms/out/{SECOND}/9000 a"), &format!("{row}}}"));
@@ -212,10 +212,10 @@ fn two_responses_with_one_id_in_one_turn_both_wait_for_their_receipts() {
 }
 
 #[test]
-fn a_text_leaves_a_centre_that_fails_twice_unless_that_has_a_part_of_it() {
+fn a_text_leaves_a_smsc_that_fails_twice_unless_that_has_a_part_of_it() {
     for is_begun in [false, true] {
         let mut alone = Alone::bound();
-        with_second_centre(&mut alone);
+        with_second_smsc(&mut alone);
         alone.write(1, MOBILE, &"a".repeat(161));
         if is_begun {
             alone.take("x");
@@ -224,18 +224,17 @@ fn a_text_leaves_a_centre_that_fails_twice_unless_that_has_a_part_of_it() {
             alone.refuse(EsmeRsyserr);
             alone.pass_s(pause_s);
         }
-        assert_eq!(is_at_second_centre(&alone), !is_begun);
+        assert_eq!(is_at_second_smsc(&alone), !is_begun);
     }
 }
 
 #[test]
-fn the_sender_learns_of_an_expired_text_while_the_centre_is_still_away() {
-    let mut alone =
-        Alone::with(CentreConfig { validity: Some(Duration::from_secs(5)), ..config() });
+fn the_sender_learns_of_an_expired_text_while_the_smsc_is_still_away() {
+    let mut alone = Alone::with(SmscConfig { validity: Some(Duration::from_secs(5)), ..config() });
     alone.write(1, MOBILE, "hi");
     alone.pass_s(6);
     refuses_connections(&mut alone);
     assert_eq!(alone.read(200), ["Not delivered"]);
-    assert_eq!(alone.fates(), [(TextFate::Expired, 0)]);
+    assert_eq!(alone.fates(), [(DeliveryStatus::Expired, 0)]);
     assert_eq!(alone.memory.rows().count(), 0);
 }

@@ -1,11 +1,11 @@
-//! The wiretap: finds the call of each message that enters or leaves the shard.
+//! The tracer: finds the call of each message that enters or leaves the shard.
 //!
 //! No operation reports its messages, so a ladder is the wire: it also has retransmissions, and what
 //! the transaction layer sends by itself. A message belongs to a call by our tag in it. The caller's
 //! INVITE has no such tag and comes before its call, so its transaction is held until
-//! [`Wiretap::begin`] names the call. The challenges before it are held in the same way.
+//! [`Tracer::begin`] names the call. The challenges before it are held in the same way.
 //!
-//! On a shard that traces no call, the wiretap reads no message.
+//! On a shard that traces no call, the tracer reads no message.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash};
@@ -42,15 +42,15 @@ pub(crate) struct Traced {
 pub struct Sighting {
     pub(crate) at: Instant,
     pub(crate) direction: Direction,
-    pub(crate) way: Destination,
+    pub(crate) destination: Destination,
     pub(crate) data: Bytes,
     /// The rules that have changed it: before it was sent, or after it was received.
     pub(crate) rules: Names,
 }
 
 impl Sighting {
-    pub fn new(at: Instant, direction: Direction, way: Destination, data: Bytes) -> Self {
-        Sighting { at, direction, way, data, rules: Names::new() }
+    pub fn new(at: Instant, direction: Direction, destination: Destination, data: Bytes) -> Self {
+        Sighting { at, direction, destination, data, rules: Names::new() }
     }
 }
 
@@ -82,9 +82,9 @@ struct Held {
     messages: Vec<(Keys, Sighting)>,
 }
 
-/// Call [`Wiretap::observe`] for each message, then drain [`Wiretap::poll`].
+/// Call [`Tracer::observe`] for each message, then drain [`Tracer::poll`].
 #[derive(Default)]
-pub struct Wiretap {
+pub struct Tracer {
     /// An operator watches all calls.
     pub watches_all: bool,
     /// The calls with a lower id are traced, which samples a share. The largest value traces all.
@@ -104,7 +104,7 @@ pub struct Wiretap {
     ready: VecDeque<(Traced, Keys, Sighting)>,
 }
 
-impl Wiretap {
+impl Tracer {
     pub fn is_on(&self) -> bool {
         self.sample_below > 0 || self.watches_all || !self.watched.is_empty()
     }
@@ -131,7 +131,7 @@ impl Wiretap {
             (Some(call), false) => _ = self.watched.remove(&call),
         }
         if !self.is_on() {
-            *self = Wiretap { proxied_below: self.proxied_below, ..Wiretap::default() };
+            *self = Tracer { proxied_below: self.proxied_below, ..Tracer::default() };
         }
     }
 
@@ -182,7 +182,13 @@ impl Wiretap {
     }
 
     /// Names the call of a caller's INVITE, which was received at or before `now`.
-    pub(crate) fn begin(&mut self, now: Instant, call: CallId, way: Destination, invite: &Message) {
+    pub(crate) fn begin(
+        &mut self,
+        now: Instant,
+        call: CallId,
+        destination: Destination,
+        invite: &Message,
+    ) {
         if !self.is_on() {
             return;
         }
@@ -197,7 +203,7 @@ impl Wiretap {
         if !is_seen {
             self.take_back(invite);
             let sighting =
-                Sighting::new(now, Direction::Received, way, invite.as_written().clone());
+                Sighting::new(now, Direction::Received, destination, invite.as_written().clone());
             self.report(Some(traced), keys, sighting);
         }
     }
@@ -355,7 +361,7 @@ mod tests {
     use crate::net::{InterfaceId, Target, Transport};
     use crate::sip::{Limits, parse};
 
-    fn way() -> Destination {
+    fn destination() -> Destination {
         let target = Target::new(Transport::Udp, "192.0.2.1:5060".parse().unwrap());
         Destination::Target { interface: InterfaceId(0), target }
     }
@@ -369,23 +375,24 @@ mod tests {
         parse(text.into(), &Limits::NONE).unwrap()
     }
 
-    fn receive(tap: &mut Wiretap, now: Instant, message: &Message) {
-        let sighting = Sighting::new(now, Direction::Received, way(), message.as_written().clone());
+    fn receive(tap: &mut Tracer, now: Instant, message: &Message) {
+        let sighting =
+            Sighting::new(now, Direction::Received, destination(), message.as_written().clone());
         tap.observe(message, sighting, |_| None);
         tap.expire(now);
     }
 
-    fn calls(tap: &mut Wiretap) -> Vec<u64> {
+    fn calls(tap: &mut Tracer) -> Vec<u64> {
         std::iter::from_fn(|| tap.poll()).map(|(traced, _)| traced.call.0).collect()
     }
 
     #[test]
     fn the_forks_of_one_invite_keep_their_own_calls() {
-        let (mut tap, now) = (Wiretap { sample_below: 3, ..Wiretap::default() }, Instant::now());
+        let (mut tap, now) = (Tracer { sample_below: 3, ..Tracer::default() }, Instant::now());
         let forks = ["a", "b", "unsampled"].map(|branch| invite(0, branch));
         forks.iter().for_each(|fork| receive(&mut tap, now, fork));
         for (call, fork) in (1..).zip(&forks) {
-            tap.begin(now, CallId(call), way(), fork);
+            tap.begin(now, CallId(call), destination(), fork);
         }
         forks.iter().for_each(|fork| receive(&mut tap, now, fork));
         assert_eq!(calls(&mut tap), [1, 2, 1, 2]);
@@ -394,12 +401,12 @@ mod tests {
 
     #[test]
     fn a_flood_of_invites_is_bounded_and_costs_no_call_its_invite() {
-        let (mut tap, now) = (Wiretap { watches_all: true, ..Wiretap::default() }, Instant::now());
+        let (mut tap, now) = (Tracer { watches_all: true, ..Tracer::default() }, Instant::now());
         for caller in 0..CALLERS_MAX + 10 {
             receive(&mut tap, now, &invite(caller, "a"));
         }
         assert_eq!(tap.held.len(), CALLERS_MAX);
-        tap.begin(now, CallId(7), way(), &invite(0, "a"));
+        tap.begin(now, CallId(7), destination(), &invite(0, "a"));
         assert_eq!(calls(&mut tap), [7]);
         tap.expire(now + REMEMBERED_FOR);
         assert_eq!((tap.held.len(), tap.held_bytes, tap.remembered.len()), (0, 0, 0));

@@ -13,7 +13,7 @@ use crate::provisioning::{self, Change};
 use crate::run::Done;
 use crate::{Failure, undo, versions};
 
-pub(super) enum Order {
+pub(super) enum CellRequest {
     /// `file` is the document's name in messages.
     Apply {
         request: pb::ApplyConfigRequest,
@@ -38,13 +38,13 @@ pub(super) enum Reply {
     Document(Box<pb::ConfigChange>),
     Undo(Box<pb::UndoReply>),
     Provision(pb::ProvisionReply),
-    /// The cell lacks what the order would remove or take back.
+    /// The cell lacks what the request would remove or take back.
     Absent {
         absent: String,
     },
 }
 
-impl Order {
+impl CellRequest {
     pub(super) async fn send(
         &self,
         channel: Channel,
@@ -53,7 +53,7 @@ impl Order {
     ) -> Result<Reply, Failure> {
         let mut client = client!(VersionsClient, channel.clone());
         match self {
-            Order::Apply { request, .. } => {
+            CellRequest::Apply { request, .. } => {
                 let mut request = request.clone();
                 // A first version has nothing to return to.
                 if cell.documents.is_empty() {
@@ -63,7 +63,7 @@ impl Order {
                     if dry_run { client.plan(request).await } else { client.apply(request).await };
                 Ok(Reply::Document(Box::new(reply?.into_inner())))
             }
-            Order::Return { digest, message, accept_losses } => {
+            CellRequest::Return { digest, message, accept_losses } => {
                 let lack =
                     || Failure::Refused("no stored version has that configuration".to_owned());
                 let document =
@@ -77,7 +77,7 @@ impl Order {
                 };
                 Ok(Reply::Document(Box::new(client.rollback(request).await?.into_inner())))
             }
-            Order::Undo { message } => {
+            CellRequest::Undo { message } => {
                 let Some(change) = &cell.last_change else {
                     return Ok(Reply::Absent { absent: "it does not have that change".to_owned() });
                 };
@@ -98,22 +98,24 @@ impl Order {
                     Err(status) => Err(status.into()),
                 }
             }
-            Order::Provision(change) => match change.clone().send(channel.clone(), dry_run).await {
-                Ok(reply) => Ok(Reply::Provision(reply)),
-                Err(status)
-                    if status.code() == Code::NotFound && is_removed(channel, change).await =>
-                {
-                    Ok(Reply::Absent { absent: status.message().to_owned() })
+            CellRequest::Provision(change) => {
+                match change.clone().send(channel.clone(), dry_run).await {
+                    Ok(reply) => Ok(Reply::Provision(reply)),
+                    Err(status)
+                        if status.code() == Code::NotFound && is_removed(channel, change).await =>
+                    {
+                        Ok(Reply::Absent { absent: status.message().to_owned() })
+                    }
+                    Err(status) => Err(status.into()),
                 }
-                Err(status) => Err(status.into()),
-            },
+            }
         }
     }
 
     /// Prints a reply as the command for one cluster does.
     pub(super) fn print(&self, reply: &Reply, dry_run: bool) {
         match (reply, self) {
-            (Reply::Document(change), Order::Apply { file, .. }) => {
+            (Reply::Document(change), CellRequest::Apply { file, .. }) => {
                 versions::print_change(change, file)
             }
             (Reply::Document(change), _) => versions::print_change(change, SHARED_DOCUMENT),

@@ -1,4 +1,4 @@
-//! A message centre that speaks SMPP 3.4. It repeats each of its messages until that is acknowledged.
+//! An SMSC that speaks SMPP 3.4. It repeats each of its messages until that is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,12 +21,12 @@ const IS_RECEIPT: u8 = 0x04;
 const HAS_HEADER: u8 = 0x40;
 
 #[derive(Default)]
-pub(super) struct Centre {
+pub(super) struct Smsc {
     index: usize,
     pub(super) down_until: Duration,
     pub(super) slow_until: Duration,
     pub(super) failing_until: Duration,
-    /// The connections that may receive. The newest gets the centre's messages.
+    /// The connections that may receive. The newest gets the SMSC's messages.
     pub(super) bound: BTreeSet<u64>,
     /// The bodies of the `deliver_sm` that are not acknowledged, by their sequence number, and the
     /// connection that has got each.
@@ -49,9 +49,9 @@ pub(super) fn frames(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || data.split_off(..word(data.get(..16)?, 0) as usize))
 }
 
-impl Centre {
-    pub(super) fn new(index: usize) -> Centre {
-        Centre { index, ..Centre::default() }
+impl Smsc {
+    pub(super) fn new(index: usize) -> Smsc {
+        Smsc { index, ..Smsc::default() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -84,7 +84,7 @@ impl Centre {
         bytes
     }
 
-    /// Returns the response, and the time that the centre holds it back.
+    /// Returns the response, and the time that the SMSC holds it back.
     pub(super) fn receive(
         &mut self,
         connection: u64,

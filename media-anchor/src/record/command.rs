@@ -1,4 +1,4 @@
-//! The orders for the writer of a file.
+//! The commands for the writer of a file.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +34,7 @@ impl FileId {
 
 /// One step of a file, and when it happened.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Order {
+pub(crate) struct RecordCommand {
     pub(crate) file: FileId,
     pub(crate) at: Instant,
     pub(crate) step: Step,

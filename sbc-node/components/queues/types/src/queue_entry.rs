@@ -7,35 +7,35 @@ pub type ContextHeader = (Box<str>, Box<str>);
 
 /// The stay of a caller in a queue or a slot, or a call that these make for the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueVisit {
+pub struct QueueEntry {
     pub queue: Address,
     pub agent: Option<Address>,
     /// While a party is called for the caller: the outcome if it answers.
     pub outcome: QueueOutcome,
-    pub inherited: Option<InheritedPlace>,
+    pub inherited: Option<InheritedPosition>,
     /// The headers of the caller that go to its agent, such as User-to-User.
     pub context: Vec<ContextHeader>,
     /// The queues that have sent the call on without letting it wait, the first one first.
     pub turned_away: Vec<(Address, QueueOutcome)>,
 }
 
-/// The place that a caller has got by an attended transfer.
+/// The position that a caller has got by an attended transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InheritedPlace {
+pub struct InheritedPosition {
     /// The call that has waited there.
     pub call: CallRef,
     /// The beginning of that wait, in Unix time.
     pub since_ms: u64,
 }
 
-impl QueueVisit {
-    pub fn new(queue: Address, outcome: QueueOutcome) -> QueueVisit {
+impl QueueEntry {
+    pub fn new(queue: Address, outcome: QueueOutcome) -> QueueEntry {
         let (context, turned_away) = Default::default();
-        QueueVisit { queue, agent: None, outcome, inherited: None, context, turned_away }
+        QueueEntry { queue, agent: None, outcome, inherited: None, context, turned_away }
     }
 
     /// The beginning of the wait, for a call that the queue has answered at this time.
     pub fn since_ms(&self, answered_ms: u64) -> u64 {
-        self.inherited.map_or(answered_ms, |place| place.since_ms)
+        self.inherited.map_or(answered_ms, |position| position.since_ms)
     }
 }

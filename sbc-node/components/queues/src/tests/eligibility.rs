@@ -15,8 +15,8 @@ impl Two {
 
     /// The last call to an agent fails. Its caller is on node 0.
     fn misses(&mut self, miss: Miss) {
-        let Some((call, QueueOrder::Call { serial, .. })) = self.orders.last().cloned() else {
-            panic!("{:?}", self.orders)
+        let Some((call, QueueCommand::Call { serial, .. })) = self.commands.last().cloned() else {
+            panic!("{:?}", self.commands)
         };
         self.changes(0, call, |waiting| waiting.failed = Some((serial, miss)));
     }
@@ -66,7 +66,7 @@ fn a_caller_that_more_agents_refuse_than_its_row_names_causes_no_flood() {
     assert_eq!(two.offers().len(), 66);
 }
 
-/// A node of an earlier release ignores the standing, and may claim any free agent for its own callers.
+/// A node of an earlier release ignores the eligibility, and may claim any free agent for its own callers.
 #[test]
 fn a_claim_of_an_earlier_release_keeps_the_agent_from_a_second_call() {
     let mut two = Two::new(&["a"], 10);
