@@ -397,8 +397,12 @@ fn an_anonymous_party_stays_anonymous_for_the_target() {
     w.b_sends(&call.invite, "bobtag", "REFER", 7, "Refer-To: <sip:+4930555@203.0.113.9>\n");
     w.expect(Who::B, "202");
     let invite = w.expect(Who::A, "INVITE");
+    // The target is trusted, so it gets the number in P-Asserted-Identity, and nowhere else (RFC 3325 §7).
+    assert_eq!(invite.header(HeaderName::Privacy), Some("id"));
     let text = String::from_utf8_lossy(invite.as_bytes()).into_owned();
-    assert!(text.contains("anonymous") && !text.contains("+4989555"), "{text}");
+    let with_number: Vec<&str> = text.lines().filter(|line| line.contains("+4989555")).collect();
+    assert!(matches!(with_number[..], [line] if line.starts_with("P-Asserted-Identity")), "{text}");
+    assert_eq!(invite.from().unwrap().uri_str, "sip:anonymous@anonymous.invalid");
 }
 
 #[test]

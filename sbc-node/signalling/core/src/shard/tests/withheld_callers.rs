@@ -4,8 +4,9 @@ use super::basic::*;
 use super::signatures::{identities, signing};
 use super::world::*;
 use crate::contract::{AdoptMode, Cdr, Control, Input, ReplicatedCall, ShardCore};
+use crate::fixtures;
 use crate::media::Side;
-use crate::routing::Transfers;
+use crate::routing::{RouteMatch, RouteTarget, Transfers};
 use crate::sip::{HeaderName, Message};
 
 const OWN_FROM: &str = "\"Alice\" <sip:+4989555@pbx.inside.example>";
@@ -22,6 +23,9 @@ fn settings(is_target_trusted: bool) -> Settings {
     let mut settings = signing();
     settings.one.transfers = Transfers::CarryOut;
     settings.one.trusted = is_target_trusted;
+    // The usual routes would lead a transfer by B to the trunk of A.
+    let from_b = RouteMatch { realms: vec!["public".into()], ..RouteMatch::default() };
+    settings.routes.push(fixtures::route("back", from_b, RouteTarget::To("one".into())));
     settings
 }
 
