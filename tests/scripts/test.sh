@@ -41,7 +41,7 @@ alone='package(sbc-tests) & ((binary(deploy) & test(/^compose::|three_containers
 build() {
     local tests programs=(--workspace --bins)
     case $profile:$part in
-    check:*) tests=(--tests --package=sbc-{core,b2bua,contract,transaction,routing,sip,config,lines,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
+    check:*) tests=(--tests --package=sbc-{core,b2bua,contract,presence,transaction,routing,sip,config,lines,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
     *:) tests=(--workspace --tests) programs+=(--lib --tests) ;;
     *:e2e | *:deploy) tests=(--workspace --test "$part") programs+=(--test "$part") ;;
     *:tidy) tests=(--workspace --test tidy) programs=() ;;

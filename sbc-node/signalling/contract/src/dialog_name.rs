@@ -145,24 +145,6 @@ impl Replaced {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    #![expect(clippy::unwrap_used, reason = "tests")]
-
-    use super::*;
-
-    #[test]
-    fn rfc3891_6_1_values() {
-        let value = "98732@sip.example.com;from-tag=r33th4x0r;to-tag=ff87ff";
-        let name = DialogName::parse(value).unwrap();
-        assert_eq!(name.to_tag, "ff87ff");
-        assert_eq!(name.value(), "98732@sip.example.com;to-tag=ff87ff;from-tag=r33th4x0r");
-        assert_eq!(DialogName::parse("98732@sip.example.com;from-tag=x"), None);
-        let early = DialogName::parse("a;to-tag=b;from-tag=c;early-only").unwrap();
-        assert!(early.value().ends_with(";early-only"));
-    }
-}
-
 impl Replaced {
     /// Whether a queue or a slot is a side of the call.
     pub fn is_waiting(&self) -> bool {
@@ -181,5 +163,23 @@ impl Replaced {
     pub fn on(&self, trunk: &Trunk) -> Option<&DialogName> {
         let mut sides = [&self.near, &self.far].into_iter().flatten();
         sides.find(|(name, _)| *name == trunk.config.name).map(|(_, dialog)| dialog)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    #[test]
+    fn rfc3891_6_1_values() {
+        let value = "98732@sip.example.com;from-tag=r33th4x0r;to-tag=ff87ff";
+        let name = DialogName::parse(value).unwrap();
+        assert_eq!(name.to_tag, "ff87ff");
+        assert_eq!(name.value(), "98732@sip.example.com;to-tag=ff87ff;from-tag=r33th4x0r");
+        assert_eq!(DialogName::parse("98732@sip.example.com;from-tag=x"), None);
+        let early = DialogName::parse("a;to-tag=b;from-tag=c;early-only").unwrap();
+        assert!(early.value().ends_with(";early-only"));
     }
 }

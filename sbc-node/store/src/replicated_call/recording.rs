@@ -1,7 +1,6 @@
 //! Encodes and decodes the recording of a call. Nodes of earlier releases leave it out.
 
 use bytes::Bytes;
-use sbc_contract::call_id::CallId;
 use sbc_contract::routing::{RecordMode, RecordPolicy};
 use sbc_contract::{
     Gap, Participant, RecordingFailure, RecordingFault, RecordingPart, RecordingState,
@@ -195,7 +194,7 @@ pub(super) mod strategies {
         ) -> ReplicatedRecording {
             let recorder = |(leg, a, b)| ReplicatedRecorder { name: "archive".into(), leg, streams: [a, b], known };
             ReplicatedRecording {
-                id: CallId(id),
+                id: sbc_contract::call_id::CallId(id),
                 policy: RecordPolicy { mode, file, recorders: vec!["archive".into()] },
                 recorders: recorders.into_iter().map(recorder).collect(),
                 began_ms, state, is_swapped, participants, files, parts,
