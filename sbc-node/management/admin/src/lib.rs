@@ -1,5 +1,6 @@
 //! The management API: gRPC on a private unix socket, on TCP with mutual TLS, and on the cluster's port
 //! for the consoles of all members.
+//! Consoles use connections of their own there, so they never delay Raft.
 //!
 //! One file per service: its `service!` declares each method with its role, audit outcome, reach and
 //! use by tenants, and a function of the same name handles it. `access.rs` checks the role, `tenant/` confines

@@ -4,6 +4,13 @@
 //! request passes `listener`, then `routes` and the checks in `access`. Its handler in `pages` puts
 //! queries to the nodes through `ask`, and fills a template with the parts in `show`.
 //! `fleet` has the channels to other cells, and `access/cells.rs` chooses those of a request.
+//! It keeps a cell's links below the cell's prefix, so only the four merged views know of cells: they query each of
+//! `RequestContext::asks`.
+//!
+//! A new view is a file in `pages`, a template, and a line in `routes.rs` with its role and whether tenants may open it.
+//! Write its addresses from the root: `access/prefix.rs` adds the path of `url`. `make e2e NAME=console::` checks each
+//! view's width and accessibility in Chromium. With `SBC_SCREENSHOTS=DIRECTORY` it also takes pictures, in the font Inter
+//! if that is installed.
 
 mod access;
 pub mod accounts;

@@ -3,7 +3,7 @@
 //! There is no behaviour and no encoding here: the edge turns records into the cluster's format.
 //! Interfaces and trunks are named, because their indexes differ between nodes.
 //!
-//! A new field goes here first. It is filled in `b2bua/restore.rs` (`record`, `leg_record`), which
+//! A new field goes here first. It is filled in `b2bua/src/restore/` (`record`, `leg_record`), which
 //! also reads it at a takeover. `store/src/replicated_call.rs` encodes it, as a new field of
 //! `proto/proto/record.proto`: nodes of the former release leave it out.
 

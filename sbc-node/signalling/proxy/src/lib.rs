@@ -4,6 +4,11 @@
 //! continues any dialog. Only moved parties, open CDRs and NAT pings are known to this node alone.
 //! `docs/reference/proxy.md` has its rules.
 //!
+//! The proxy has a transaction layer of its own, and shares routing and the guard with the B2BUA. `shard/proxied.rs` of
+//! `sbc-core` gives it the messages of its interfaces, whose Call-ID alone chooses the shard. A branch is a keyed hash of
+//! the request and its target. The tokens in Via, Record-Route and Path carry the flows, so their layouts are a stable
+//! format. Only `next_hop.rs` makes the destination of a request, which keeps the proxy from being an open relay.
+//!
 //! ```text
 //! proxy.message(view, flow, message, None)  // or another input
 //! while let Some(output) = proxy.poll() { … }

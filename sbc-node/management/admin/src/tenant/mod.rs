@@ -4,6 +4,9 @@
 //! handler by itself, but only the one that the method names for tenants. Such a handler gets a [`Tenant`],
 //! which has the rules: `users.rs` for names and numbers, `calls.rs` for the part of a call that a tenant
 //! sees, `events.rs` for events, and `slots.rs` for its share of the node.
+//!
+//! The tenant is a part of the role's text, `view@b.example`, in accounts, sessions and requests between nodes. An earlier
+//! release would skip a new field, but refuses an unknown role.
 
 mod calls;
 mod events;

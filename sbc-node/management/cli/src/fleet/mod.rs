@@ -1,5 +1,8 @@
 //! `sbcctl --fleet`: the commands for all clusters of a fleet, which are its cells and its fronts.
 //!
+//! They keep no state, and need no log above the cells: they compare the cells' digests, and rely on each cell's own
+//! deadline for a change.
+//!
 //! ```text
 //! ask.rs        reaches the nodes, and names the silent ones
 //! lists.rs      status, calls and registrations

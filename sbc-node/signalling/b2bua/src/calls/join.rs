@@ -9,7 +9,7 @@
 //! ```
 //!
 //! For the consultation call this is a transfer without a REFER. The new call is on the shard of the
-//! first one, and the requests of Z follow it there (`contract/moved_dialogs.rs`). It takes over the
+//! first one, and the requests of Z follow it there (`contract/src/moved_dialogs.rs`). It takes over the
 //! billing of the consultation call at the moment at which both calls end.
 //!
 //! If Z is a queue or a slot, Y gets the position of X. Some phones send their REFER to Z (RFC 5589 §7.2), and

@@ -311,7 +311,7 @@ impl Cx<'_> {
         self.start_client(whom, sent, false)
     }
 
-    /// Sends a NOTIFY or MESSAGE of the SBC itself to a phone, by the policy in `presence/delivery.rs`.
+    /// Sends a NOTIFY or MESSAGE of the SBC itself to a phone, by the policy in `presence/src/delivery.rs`.
     pub(crate) fn send_to_phone(
         &mut self,
         whom: Recipient<'_>,

@@ -1,4 +1,4 @@
-//! Stored messages on their way: from the sender into the inbox of `presence/inbox.rs`, and from there
+//! Stored messages on their way: from the sender into the inbox of `presence/src/inbox.rs`, and from there
 //! to each phone of the user. A message arrives as it would have without the wait.
 
 use std::sync::Arc;

@@ -3,6 +3,19 @@
 //!
 //! In a cell, the rest of the core sees only the real peer, on a flow with a fronted transport. This gate
 //! alone knows the addresses of the front.
+//!
+//! Front and cells read one configuration, which `fleet.rs` of `sbc-config` adapts to each role. The front is the proxy,
+//! with a routing table that leads every request to cells (`routing/table/cells.rs` of `sbc-routing`).
+//!
+//! - A datagram is sealed after the transactions, and opened before the parser. The claim is not a parameter of Via,
+//!   because a MAC of the whole datagram also protects the number and the SDP.
+//! - Targets, bindings and records remember a fronted peer by the `Front…` variants of `Transport`. Those are datagram
+//!   transports, so a takeover needs nothing from the front.
+//! - A change of the configuration reaches one cluster after the other, so each side accepts the other's choice. The
+//!   front sends to the peer that a cell names, and a cell accepts the trunk that the front names
+//!   (`routing/table/front_sources.rs`).
+//! - Only the prober resolves the names of the link. Requests use the addresses that it last found, so no call waits
+//!   for the DNS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

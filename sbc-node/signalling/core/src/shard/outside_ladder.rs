@@ -1,6 +1,6 @@
 //! The ladder of requests that belong to no call, for an operator who watches all calls: OPTIONS
 //! that trunks and this node exchange, and our registrations with trunks. Phones are left out, as
-//! they would hide everything else; `b2bua/inbound/refused.rs` shows those that are refused.
+//! they would hide everything else; `b2bua/src/inbound/refused.rs` shows those that are refused.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;

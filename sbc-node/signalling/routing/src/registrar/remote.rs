@@ -8,7 +8,7 @@
 //!
 //! A user is looked up only if the credentials have a fresh nonce of the SBC, unless the directory
 //! makes the nonces. Then it is queried for each challenge, too (RFC 5090 §2.1). The number of
-//! cached users is bounded here, the number of waiting requests in `b2bua/waiting/user_lookup.rs`.
+//! cached users is bounded here, the number of waiting requests in `b2bua/src/waiting/user_lookup.rs`.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Registrations at a core registrar, which the SBC makes on behalf of phones. Each is stored with
 //! the binding of its phone and replicated with it.
 //!
-//! `b2bua/outside/cache.rs` decides when to send a REGISTER to the core, and handles the answers.
+//! `b2bua/src/outside/cache.rs` decides when to send a REGISTER to the core, and handles the answers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The rule for each header: whether and when it crosses the SBC. `b2bua/message/hide.rs` applies
+//! The rule for each header: whether and when it crosses the SBC. `b2bua/src/message/hide.rs` applies
 //! the rules, the check of the configuration uses them
 //! ([`HeaderPolicy::may_name`](super::HeaderPolicy::may_name)), and a test compares them with
 //! `docs/reference/headers.md`.

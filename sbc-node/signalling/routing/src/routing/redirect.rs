@@ -1,6 +1,6 @@
 //! The choice between connecting a call and answering it with 302 (RFC 3261 §8.3).
 //!
-//! `b2bua/setup/redirect_server.rs` writes the response.
+//! `b2bua/src/setup/redirect_server.rs` writes the response.
 
 use serde::Deserialize;
 
