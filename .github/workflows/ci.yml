@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 90
     # Root on Debian 12. The tests make network namespaces, load eBPF programs and start containers.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

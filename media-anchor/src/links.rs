@@ -92,7 +92,7 @@ impl Table {
         named: Remote,
         before: Option<Remote>,
         owner: impl Fn(SocketAddr) -> Option<SideId>,
-    ) -> Option<SmallVec<[Change; 2]>> {
+    ) -> Option<SmallVec<Change, 2>> {
         let to = named.rtp?;
         if !self.has_end(from, to, &owner) {
             return None;

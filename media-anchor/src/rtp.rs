@@ -190,7 +190,7 @@ pub(crate) fn scale_reports(
         if kind == SENDER_REPORT {
             change(data.get_mut(at + 16..end), &mut timestamp);
         }
-        for block in data.get_mut(blocks).unwrap_or_default().chunks_exact_mut(BLOCK) {
+        for block in data.get_mut(blocks).unwrap_or_default().as_chunks_mut::<BLOCK>().0 {
             change(block.get_mut(12..), &mut jitter);
         }
         at = end;

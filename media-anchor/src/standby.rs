@@ -95,7 +95,7 @@ impl Standby {
 /// The driver's table of standby calls.
 pub(crate) struct StandbyTable {
     inbox: Receiver<Request>,
-    calls: HashMap<SessionId, SmallVec<[Entry; 2]>>,
+    calls: HashMap<SessionId, SmallVec<Entry, 2>>,
     retries: VecDeque<(Instant, FlowId)>,
     adopted: VecDeque<(Instant, SessionId)>,
 }

@@ -169,7 +169,7 @@ fn connect(ns: &str, authority: Option<&CertificateDer<'static>>, node: &str, ov
             let mut roots = rustls::RootCertStore::empty();
             let authority = authority.expect("a bed with certificates");
             roots.add(authority.clone()).expect("an authority");
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = sbc_tests::authority::provider();
             let config = ClientConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()
                 .expect("TLS")

@@ -17,28 +17,19 @@ build=${CARGO_TARGET_DIR:-target}/$1
 snapshot=$cache/crates/$1-$(rustc -vV | sha256sum | cut -c-12)
 mkdir -p "$cache/crates"
 
-# The NAME-HASH of each finished unit of a build folder whose package is from a registry.
+# The folders `build/NAME/HASH` of a build folder's finished units whose package is from a registry.
 units() {
-    find "$1/.fingerprint" -name '*.json' -printf '%h\n' 2>/dev/null | awk -F '"' '
+    (cd "$1" && find build -mindepth 4 -maxdepth 4 -path '*/fingerprint/*.json' -printf '%h\n') 2>/dev/null | awk -F '"' '
         NR == FNR { if (/^name = /) name = $2; if (/^source = "registry/) registry[name]; next }
-        { sub(/.*\//, ""); name = $0; sub(/-[0-9a-f]+$/, "", name); if (name in registry) print }
+        { sub(/\/fingerprint$/, ""); split($0, parts, "/"); if (parts[2] in registry) print }
     ' Cargo.lock - | sort -u
-}
-
-# The paths of those units, relative to the build folder. A file in `deps` has the hash of its unit.
-paths() {
-    (cd "$1" && find .fingerprint build deps -mindepth 1 -maxdepth 1) | awk '
-        { hash = $0; sub(/.*-/, "", hash); sub(/\..*/, "", hash) }
-        NR == FNR { wanted[hash]; next }
-        hash in wanted
-    ' <(units "$1") -
 }
 
 # copy FROM TO: TO appears only when it is complete. The files keep their times, which cargo compares.
 copy() {
     local draft
     rm -rf "$2.new" && mkdir -p "$2.new" && draft=$(realpath "$2.new") || return
-    if paths "$1" | (cd "$1" && xargs cp -a --parents --reflink=auto -t "$draft"); then
+    if units "$1" | (cd "$1" && xargs cp -a --parents --reflink=auto -t "$draft"); then
         rm -rf "$2" && mv "$draft" "$2"
     else
         rm -rf "$draft"
@@ -59,7 +50,7 @@ save() {
         flock --nonblock 8 || exit 0
         echo "cache: keeping the compiled dependencies in $snapshot" >&2
         copy "$build" "$snapshot"
-    ) 8>>"$build/.cargo-lock"
+    ) 8>>"$build/.cargo-build-lock"
 }
 
 # The cache only saves time, so its faults fail no build.

@@ -9,6 +9,7 @@
 # Everything runs in network namespaces, which are removed at the end.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+export PATH="$PWD/target/node/bin:$PATH"
 
 phone=target/jssip
 cp tests/jssip/*.js "$phone"

@@ -21,7 +21,7 @@
 # A tool that is no package of Debian is installed in the user's cache folder, and `target` gets a link to it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export PATH="$PATH:$HOME/.cargo/bin"
+export PATH="$PWD/target/node/bin:$PATH:$HOME/.cargo/bin"
 source tests/scripts/cache-folder.sh
 
 build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libprotobuf-dev clang libbpf-dev libopus-dev)
@@ -41,10 +41,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
     freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip
     kamailio-ims-modules kamailio-presence-modules prosody)
-# Another build than Debian's will do, and conflicts with its package.
-npm=()
-command -v npm >/dev/null || npm=(npm)
-suite=("${calls[@]}" "${tests[@]}" "${images[@]}" "${packages[@]}" "${containers[@]}" "${npm[@]}")
+suite=("${calls[@]}" "${tests[@]}" "${images[@]}" "${packages[@]}" "${containers[@]}")
 peers=(kamailio-extra-modules libavcodec-extra asterisk-core-sounds-en-wav python3-dev)
 
 purpose=${1:-test}
@@ -57,10 +54,10 @@ image) want=("${images[@]}") ;;
 package) want=("${packages[@]}") ;;
 systemd) want=("${packages[@]}" git iproute2 mmdebstrap podman runc) ;;
 run) want=("${calls[@]}") ;;
-run-browser) want=("${calls[@]}" "${phones[@]}" "${npm[@]}") ;;
+run-browser) want=("${calls[@]}" "${phones[@]}" python3-pip) ;;
 run-bot) want=("${calls[@]}" python3-websockets) ;;
 pgo) want=("${calls[@]}" "llvm-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')") ;;
-interconnect) want=("${interconnect[@]}" "${npm[@]}") ;;
+interconnect) want=("${interconnect[@]}") ;;
 kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc
     containernetworking-plugins iptables dnsmasq-base) ;;
@@ -89,7 +86,7 @@ debian() {
 }
 
 rust() {
-    local need=1.95 have
+    local need=1.100 have
     if ! command -v cargo >/dev/null; then
         echo "deps: Rust $need or newer is needed and cargo is not on the PATH: install it with rustup (https://rustup.rs)" >&2
         exit 1
@@ -145,7 +142,7 @@ python_linters() {
 # The versions are fixed, because Pipecat's interfaces change often.
 bot_tools() {
     python_tools bot-tools pipecat-ai==1.15.0 fastapi==0.170.4 uvicorn==0.58.0 twilio==9.14.1 websockets==17.4 || return
-    tool bot-node from_npm_lock tests/peers/bots "$(sha256sum <tests/peers/bots/package-lock.json)"
+    node_js && tool bot-node from_npm_lock tests/peers/bots "$(sha256sum <tests/peers/bots/package-lock.json)"
 }
 
 deploy_tools() {
@@ -157,6 +154,13 @@ api_tools() {
     python_tools api-tools schemathesis==4.32.5 hypothesis==6.178.0 jsonschema-rs==0.60.3 'moto[ec2,server]==5.2.7'
 }
 
+# The machine's own will do, unless it is older. Debian's is.
+node_js() {
+    local need=26 have
+    have=$(node --version 2>/dev/null) && command -v npm >/dev/null || have=v0
+    sort -CV <<<"$need"$'\n'"${have#v}" || { conda node nodejs=$need && hash -r; }
+}
+
 # from_npm PLACE SPEC
 from_npm() {
     mkdir "$1" && npm install --silent --no-fund --no-audit --ignore-scripts --prefix "$1" "$2" >/dev/null
@@ -164,7 +168,7 @@ from_npm() {
 
 # The version is fixed, because a new release has new rules.
 axe() {
-    tool axe from_npm axe-core@4.14.1
+    node_js && tool axe from_npm axe-core@4.14.2
 }
 
 # from_npm_lock PLACE FOLDER HASH: the modules of a folder's lock file.
@@ -174,6 +178,7 @@ from_npm_lock() {
 
 # The scripts that use these modules are copied to target/jssip, so that folder is not shared.
 web_phones() {
+    node_js || return
     tool jssip/npm from_npm_lock tests/jssip "$(sha256sum <tests/jssip/package-lock.json)" || return
     [ -L target/jssip/node_modules ] || { rm -rf target/jssip/node_modules && ln -s npm/node_modules target/jssip; }
 }

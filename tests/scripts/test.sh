@@ -10,7 +10,7 @@
 # A test that lacks a tool or a right fails in CI; elsewhere it is listed at the end as skipped (tests/skip).
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit 1
-export PATH="$PWD/target/nextest/bin:$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin"
+export PATH="$PWD/target/nextest/bin:$PWD/target/node/bin:$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin"
 
 profile=default
 case ${1:-} in

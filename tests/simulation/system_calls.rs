@@ -188,7 +188,7 @@ define! {
     }
 
     // Only wakers are written like this.
-    fn write(fd: c_int, buffer: *const u8, length: usize) -> isize,
+    fn write(fd: c_int, buffer: *const c_void, length: usize) -> isize,
     if is_simulated(fd), else SYS_write; {
         with(|sockets| sockets.wake(fd));
         Ok(length)

@@ -15,6 +15,7 @@ use tokio_rustls::{TlsConnector, client};
 use tonic::transport::Uri;
 use tower::Service;
 
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but deny.toml bans aws-lc")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -90,7 +90,7 @@ fn sealed(row: u64, bytes: &[u8]) -> Result<&[u8], StoreError> {
 pub(super) fn lock(path: &Path) -> Result<FileBackend, StoreError> {
     let fail = |e: io::Error| StoreError::io(path, e);
     let file = File::options().read(true).write(true).open(path).map_err(fail)?;
-    let log = FileBackend::new(file).map_err(storage)?;
+    let log = FileBackend::new(file);
     // redb locks the same range, and also runs without a lock if the file system supports none.
     match log.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
         Ok(true) | Err(BackendError::Unsupported) => Ok(log),
@@ -146,7 +146,8 @@ impl RedbLog {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let file = options.open(path).map_err(|e| StoreError::io(path, e))?;
-        RedbLog::load(builder().create_file(file).map_err(storage)?).map(|(log, _)| log)
+        let db = builder().create_with_backend(FileBackend::new(file)).map_err(storage)?;
+        RedbLog::load(db).map(|(log, _)| log)
     }
 
     pub(super) fn load(db: Database) -> Result<(Self, Vec<Entry>), StoreError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raft::eraftpb::{Entry, HardState};
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 
 use super::redb_log::{RedbLog, write_again};
 use super::{LogStore, REDB_LOG};
@@ -49,19 +49,19 @@ fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
 }
 
 impl StorageBackend for Lossy {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().now.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let offset = usize::try_from(offset).unwrap();
         let platter = self.0.lock();
         let data = platter.now.get(offset..offset + out.len());
-        out.copy_from_slice(data.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(data.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         // The file's length is metadata, which journals keep. It counts as durable at once.
         let len = usize::try_from(len).unwrap();
         let mut platter = self.0.lock();
@@ -70,13 +70,13 @@ impl StorageBackend for Lossy {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut platter = self.0.lock();
         platter.draw()?;
         let cached = std::mem::take(&mut platter.cached);
         if std::mem::take(&mut platter.fails) {
             // As on Linux, no later sync writes the dropped data.
-            return Err(io::Error::other("a path to the disk has failed"));
+            return Err(io::Error::other("a path to the disk has failed").into());
         }
         for (offset, data) in cached {
             put(&mut platter.synced, offset, &data);
@@ -84,7 +84,7 @@ impl StorageBackend for Lossy {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let offset = usize::try_from(offset).unwrap();
         let mut platter = self.0.lock();
         platter.draw()?;

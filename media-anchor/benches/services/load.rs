@@ -95,12 +95,12 @@ impl Endpoints {
         socket.set_nonblocking(true).expect("takes it");
         socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).expect("takes it");
         let mut encoder = Encoder::new(codec, Rate::Narrow);
-        let encode = |samples: &[i16]| {
+        let mut encode = |samples: &[i16]| {
             let mut payload = Vec::new();
             encoder.encode(samples, &mut payload);
             payload
         };
-        let payloads = voice().chunks_exact(160).map(encode).collect();
+        let payloads = voice().as_chunks::<160>().0.iter().map(|frame| encode(frame)).collect();
         Endpoints { socket, codec, payloads, ports: Vec::new() }
     }
 

@@ -33,7 +33,7 @@ pub(super) type PortState = (Handshake, Option<Srtp>);
 
 /// A fork that is put aside.
 struct Fork {
-    theirs: SmallVec<[Fingerprint; 1]>,
+    theirs: SmallVec<Fingerprint, 1>,
     /// Its address in SDP.
     address: Option<SocketAddr>,
     agreed: Option<Box<SrtpKeys>>,
@@ -75,7 +75,7 @@ impl Forks {
     /// in SDP.
     pub(super) fn exchange(
         &mut self,
-        present: SmallVec<[Fingerprint; 1]>,
+        present: SmallVec<Fingerprint, 1>,
         next: &[Fingerprint],
         address: Option<SocketAddr>,
         ports: [PortState; 2],

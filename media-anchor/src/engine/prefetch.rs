@@ -19,7 +19,7 @@ impl Engine {
             ports.iter().filter_map(|at| Some((self.sessions.get(at.slot as usize)?, at)));
         let streams =
             sessions.filter_map(|(session, at)| Some((session.stream(at.stream)?, at.side)));
-        let streams: SmallVec<[(&Stream, _); INLINE]> = streams.collect();
+        let streams: SmallVec<(&Stream, _), INLINE> = streams.collect();
         for &(stream, side) in &streams {
             stream.prefetch(side);
         }

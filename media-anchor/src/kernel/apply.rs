@@ -21,11 +21,11 @@ use super::backend::{Backend, CommitError, Fault, Op};
 use super::element::Counters;
 
 /// The changes of one call, usually for both directions.
-pub(crate) type Tx = SmallVec<[Op; 4]>;
+pub(crate) type Tx = SmallVec<Op, 4>;
 
 /// The final counters of each operation in a transaction. Only deletions that found their element
 /// have them.
-pub(crate) type TxDone = SmallVec<[Option<Counters>; 4]>;
+pub(crate) type TxDone = SmallVec<Option<Counters>, 4>;
 
 /// Maximum number of operations in a commit. More than a hundred bring no gain, and the replies to
 /// two hundred deletions fit into the smallest default receive buffer.
@@ -76,7 +76,7 @@ impl Applier {
             }
             let batch = &rest[..fitting(rest, ops_max)];
             let mut done: Vec<Result<TxDone, Fault>> =
-                batch.iter().map(|tx| Ok(smallvec::smallvec![None; tx.len()])).collect();
+                batch.iter().map(|tx| Ok(smallvec::from_elem(None, tx.len()))).collect();
             match self.settle(backend, batch, &mut done) {
                 Settled::Done => results.extend(done),
                 Settled::Smaller => {

@@ -22,7 +22,7 @@ struct Deadline {
 static DEADLINES: LazyLock<ArcSwap<Vec<Deadline>>> = LazyLock::new(ArcSwap::default);
 
 /// Fenced addresses whose permits have ended.
-pub(crate) type Silenced = SmallVec<[IpAddr; 4]>;
+pub(crate) type Silenced = SmallVec<IpAddr, 4>;
 
 pub(crate) fn silenced(now: Instant) -> Silenced {
     let (deadlines, time_of_day) = (DEADLINES.load(), SystemTime::now());

@@ -153,7 +153,8 @@ impl Policy {
             _ => return None,
         };
         // An optional template encrypts what leaves, but admits plain packets.
-        let mut templates = attribute(TEMPLATES).unwrap_or_default().chunks_exact(TEMPLATE_LEN);
+        let mut templates =
+            attribute(TEMPLATES).unwrap_or_default().as_chunks::<TEMPLATE_LEN>().0.iter();
         let demands = fields[ACTION] != ALLOW || templates.any(|t| is_outgoing || t[OPTIONAL] == 0);
         let is_udp = matches!(i32::from(fields[PROTOCOL]), 0 | libc::IPPROTO_UDP);
         // A policy with a mark or an id usually belongs to a tunnel's device, which has routes.

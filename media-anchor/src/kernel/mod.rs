@@ -45,7 +45,7 @@ mod route_watch;
 mod tests;
 
 pub(crate) use deadlines::{Silenced, silenced};
-pub(crate) use ebpf::{LoadError, loader, refused, rejected};
+pub(crate) use ebpf::{LoadError, refused, rejected};
 pub use firewall::fuzz_rules;
 pub(crate) use route_watch::RouteWatch;
 

@@ -53,7 +53,7 @@ pub(crate) enum Step {
     /// The audio formats of a side's payload types.
     Formats {
         side: Side,
-        formats: SmallVec<[AudioFormat; 2]>,
+        formats: SmallVec<AudioFormat, 2>,
         comfort_noise: Option<u8>,
     },
     Pause(bool),

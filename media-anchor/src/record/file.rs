@@ -88,7 +88,7 @@ impl Medium for Target {
 /// The audio of one side.
 #[derive(Default)]
 struct Track {
-    formats: SmallVec<[AudioFormat; 2]>,
+    formats: SmallVec<AudioFormat, 2>,
     comfort_noise: Option<u8>,
     last_at: Option<Instant>,
     /// The packets in a row that could not be decoded.
@@ -136,7 +136,7 @@ impl File {
     pub(super) fn set_formats(
         &mut self,
         side: Side,
-        formats: SmallVec<[AudioFormat; 2]>,
+        formats: SmallVec<AudioFormat, 2>,
         comfort_noise: Option<u8>,
     ) {
         let track = &mut self.tracks[slot(side)];

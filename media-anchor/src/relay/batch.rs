@@ -147,7 +147,8 @@ impl Batch {
     ) -> io::Result<(std::ops::Range<usize>, bool)> {
         self.first = self.used;
         let wanted = (BATCH - self.first).min(self.found * 2 + 4);
-        let slots = self.data.chunks_exact_mut(SLOT_BYTES).skip(self.first).take(wanted);
+        let slots =
+            self.data.as_chunks_mut::<SLOT_BYTES>().0.iter_mut().skip(self.first).take(wanted);
         let buffers = slots.filter_map(|slot| slot.get_mut(HEADROOM..HEADROOM + MAX_DATAGRAM));
         self.found = self.messages.receive(socket, buffers)?;
         self.used += self.found;

@@ -365,9 +365,9 @@ impl Relay {
     fn judge_arrived(&mut self, now: Instant, batch: &mut Batch) {
         let mut arrived = std::mem::take(&mut self.arrived);
         let tokens = arrived.iter().map(|received| self.steered_ports.get(received.to?));
-        let tokens: SmallVec<[Option<Token>; BATCH]> = tokens.collect();
+        let tokens: SmallVec<Option<Token>, BATCH> = tokens.collect();
         let ports = tokens.iter().flatten().filter_map(|token| self.ports.get(*token as usize));
-        let ports: SmallVec<[At; BATCH]> = ports.map(|port| port.at).collect();
+        let ports: SmallVec<At, BATCH> = ports.map(|port| port.at).collect();
         self.engine.prefetch(&ports, |by| {
             self.ports.get(by as usize).into_iter().for_each(prefetch);
             self.bypass.iter().for_each(|bypass| bypass.prefetch(by));

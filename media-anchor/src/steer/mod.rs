@@ -26,7 +26,7 @@ use aya::{Ebpf, include_bytes_aligned};
 use parking_lot::Mutex;
 use sockets::Ports;
 
-use crate::kernel::{LoadError, loader, refused, rejected};
+use crate::kernel::{LoadError, refused, rejected};
 
 pub(crate) use sockets::{PRIORITY, RawSockets, SteeredSockets};
 
@@ -78,7 +78,7 @@ impl Steering {
             }
             _ => refused(&error),
         })?;
-        let mut ebpf = loader().load(OBJECT).map_err(|error| refused(&error))?;
+        let mut ebpf = aya::Ebpf::load(OBJECT).map_err(|error| refused(&error))?;
         // The loaded program keeps the maps alive.
         program(&mut ebpf)?.load().map_err(|error| rejected(PROGRAM, &error))?;
         let sockets = ebpf.take_map("sockets").ok_or(LoadError::Incomplete)?;
@@ -111,7 +111,7 @@ impl Steering {
                 IpAddr::V4(addr) => addr.to_ipv6_mapped().octets(),
                 IpAddr::V6(addr) => addr.octets(),
             };
-            rows.map.insert(octets, u32::from(row), 0).ok()?;
+            rows.map.insert(&octets, &u32::from(row), 0).ok()?;
             rows.known.push(addr);
         }
         Some(Row(row))

@@ -14,11 +14,11 @@ use crate::recording::Tap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Processing {
     /// The agreed formats that the SBC has a codec for. Prompts and tones go out in the first one.
-    pub formats: SmallVec<[AudioFormat; 2]>,
+    pub formats: SmallVec<AudioFormat, 2>,
     /// The format in which the endpoint takes telephone events (RFC 4733), if it has them.
     pub events: Option<EventFormat>,
     /// Further formats in which the endpoint may send telephone events: those in our SDP.
-    pub events_sent: SmallVec<[EventFormat; 2]>,
+    pub events_sent: SmallVec<EventFormat, 2>,
     /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
     pub comfort_noise: Option<u8>,
     /// The length of the packets that the endpoint asks for (`a=ptime`).
@@ -31,7 +31,7 @@ pub struct Processing {
     pub opus_fec: bool,
     /// One transcoding for each payload type that the endpoint may send and the other side does not
     /// support.
-    pub convert: SmallVec<[Transcoding; 1]>,
+    pub convert: SmallVec<Transcoding, 1>,
     /// The endpoint gets its packet time also in a codec that both sides have.
     pub repacketize: bool,
     /// The endpoint sends and takes a fax as T.38 over UDPTL at its RTP port, and the other side as

@@ -50,18 +50,18 @@ pub struct Bundle {
     /// The ID of the RTP header extension that carries the MID, if both ends have agreed on one.
     pub mid_extension: Option<u8>,
     /// The payload types that the endpoint may send in this stream.
-    pub payload_types: SmallVec<[u8; 16]>,
+    pub payload_types: SmallVec<u8, 16>,
     /// The sources that the endpoint has announced in `a=ssrc`.
-    pub ssrcs: SmallVec<[u32; 4]>,
+    pub ssrcs: SmallVec<u32, 4>,
 }
 
 /// The payload types of the video that an endpoint receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VideoFormats {
     /// Pairs of a payload type that the other side sends, and this endpoint's number for the same format.
-    pub renumbered: SmallVec<[(u8, u8); 4]>,
+    pub renumbered: SmallVec<(u8, u8), 4>,
     /// This endpoint's payload types for retransmissions (RFC 4588).
-    pub retransmissions: SmallVec<[u8; 16]>,
+    pub retransmissions: SmallVec<u8, 16>,
 }
 
 /// The translation of telephone-event packets (RFC 4733) for the other side.
@@ -83,7 +83,7 @@ pub struct EventFormat {
 pub struct Ice {
     pub ours: Credentials,
     /// The endpoint's ICE attributes, one for each fork of a call; empty before the answer.
-    pub theirs: SmallVec<[Peer; 1]>,
+    pub theirs: SmallVec<Peer, 1>,
     pub mode: Mode,
 }
 
@@ -99,7 +99,7 @@ pub enum Keys {
     Dtls {
         role: Role,
         /// Fingerprints of the endpoint's certificate; empty before the answer.
-        theirs: SmallVec<[Fingerprint; 1]>,
+        theirs: SmallVec<Fingerprint, 1>,
         /// The result of a handshake with another node that had the call before.
         agreed: Option<Box<SrtpKeys>>,
     },

@@ -31,7 +31,7 @@ pub struct RecorderCopy {
     pub stream: u8,
     /// The endpoint's formats of audio and comfort noise that the recorder accepted. Their payload
     /// is copied, so the SBC needs no codec for them.
-    pub accepted: SmallVec<[PayloadMapping; 4]>,
+    pub accepted: SmallVec<PayloadMapping, 4>,
     /// The recorder's format for all other audio that the SBC can decode.
     pub transcode_to: Option<AudioFormat>,
     /// The format in which the recorder takes telephone events (RFC 4733), if it has one.

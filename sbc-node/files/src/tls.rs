@@ -43,6 +43,7 @@ pub fn key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_file(path).map_err(|error| invalid(path, pem_fault(error)))
 }
 
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but deny.toml bans aws-lc")]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use redb::backends::FileBackend;
 use redb::{Database, ReadableTable as _, TableDefinition};
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_table::{Memory, RowUpdates, Terms, Write};
@@ -181,7 +182,9 @@ impl Keeper {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).mode(0o600).open(path)?;
         std::fs::File::open(sbc_files::replace::directory(path))?.sync_all()?;
-        let file = Database::builder().set_cache_size(CACHE_BYTES).create_file(file)?;
+        let file = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create_with_backend(FileBackend::new(file))?;
         let commit = file.begin_write()?;
         let now_ms = commit.open_table(CLOCK)?.get(())?.map_or(0, |time| time.value());
         for row in commit.open_table(ROWS)?.iter()? {

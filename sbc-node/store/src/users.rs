@@ -117,7 +117,7 @@ pub fn user_in(value: &[u8]) -> Option<SharedUser> {
         appearances: stored.appearances,
         settings: UserSettings::default(),
     };
-    Some(SharedUser { name, realm, row: Some(row).filter(|_| !stored.removed) })
+    Some(SharedUser { name, realm, row: if stored.removed { None } else { Some(row) } })
 }
 
 pub fn settings_out(settings: &UserSettings) -> Bytes {

@@ -129,7 +129,7 @@ impl Transport {
 }
 
 fn tls_configs(dir: &Path) -> Result<(ClientConfig, ServerConfig), Box<dyn std::error::Error>> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = sbc_tests::authority::provider();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("ca.pem"))?)?;
     let client = ClientConfig::builder_with_provider(Arc::clone(&provider))

@@ -81,7 +81,6 @@ impl Shared {
         if self.is_stopped.load(Ordering::Relaxed) {
             return;
         }
-        #[expect(clippy::result_large_err, reason = "the type of the library")]
         let admit = |request: &Request, response: Response| match request.uri().path() {
             "/closed" => Err(http::Response::builder().status(403).body(None).expect("a response")),
             _ => Ok(response),

@@ -248,7 +248,7 @@ fn expired_server(dir: &Path) -> Arc<ServerConfig> {
     let certificate =
         CertificateDer::from_pem_file(dir.join("expired.pem")).expect("a certificate");
     let key = PrivateKeyDer::from_pem_file(dir.join("tls.key")).expect("a key");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = sbc_tests::authority::provider();
     let config =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config =

@@ -66,5 +66,5 @@ pub(crate) fn frames_of(file: &Path) -> Vec<FrameContent> {
     let out = Command::new("sox").arg("--ignore-length").arg(file).args(raw).output().expect("sox");
     let (samples, _) = out.stdout.as_chunks::<2>();
     let samples: Vec<i16> = samples.iter().map(|bytes| i16::from_le_bytes(*bytes)).collect();
-    samples.chunks_exact(FRAME).map(hear).collect()
+    samples.as_chunks::<FRAME>().0.iter().map(|frame| hear(frame)).collect()
 }

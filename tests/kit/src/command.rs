@@ -10,9 +10,10 @@ pub fn binary(name: &str) -> PathBuf {
     if let Some(dir) = std::env::var_os("SBC_BIN") {
         return Path::new(&dir).join(name);
     }
+    // Cargo puts a test into `PROFILE/build/PACKAGE/HASH/out`, and a binary into `PROFILE`.
     let test = std::env::current_exe().expect("current exe");
-    let dir = test.parent().and_then(|deps| deps.parent()).expect("target directory");
-    let path = dir.join(name);
+    let build = test.ancestors().find(|dir| dir.ends_with("build")).expect("build directory");
+    let path = build.with_file_name(name);
     assert!(path.exists(), "{} is not built: cargo build --workspace", path.display());
     path
 }

@@ -86,7 +86,7 @@ impl Reader {
             return Err(self.damaged(start, "has the wrong size"));
         }
         let mut whole_bytes = 0;
-        for (number, sector) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
+        for (number, sector) in bytes.as_chunks::<SECTOR_BYTES>().0.iter().enumerate() {
             self.sector(self.seen.end, sector)?;
             self.seen.end += 1;
             if self.batch.start == self.seen.end {

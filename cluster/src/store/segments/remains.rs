@@ -25,7 +25,7 @@ pub(in crate::store) fn sound_batches(
             bytes => bytes?,
         };
         let positions = segment * disk.segment_sectors()..;
-        for (position, sector) in positions.zip(bytes.chunks_exact(SECTOR_BYTES)) {
+        for (position, sector) in positions.zip(bytes.as_chunks::<SECTOR_BYTES>().0) {
             let Sector::Written { batch, content: part } = Sector::parse(position, sector) else {
                 continue;
             };

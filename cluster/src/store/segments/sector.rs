@@ -80,7 +80,7 @@ impl Blocks {
         // A batch is in memory, and 2^32 sectors are 2 TiB.
         let count = u32::try_from(sectors.len() / SECTOR_BYTES).unwrap_or(u32::MAX);
         let mut contents = batch.chunks(CONTENT_BYTES);
-        for (number, sector) in (0..count).zip(sectors.chunks_exact_mut(SECTOR_BYTES)) {
+        for (number, sector) in (0..count).zip(sectors.as_chunks_mut::<SECTOR_BYTES>().0) {
             let (mut head, covered) = sector.split_at_mut(CHECKSUM_BYTES);
             let mut rest = &mut *covered;
             rest.put_u32_le(number);

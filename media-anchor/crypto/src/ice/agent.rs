@@ -52,8 +52,8 @@ pub struct Agent {
     /// Our credentials before an ICE restart, valid until the peer nominates with the new ones.
     former: Option<Credentials>,
     /// The user name fragments of the peer: one for each fork of the call, the present one last.
-    peers: SmallVec<[Box<str>; 1]>,
-    checked: SmallVec<[Checked; 2]>,
+    peers: SmallVec<Box<str>, 1>,
+    checked: SmallVec<Checked, 2>,
     /// The destination for media until the present peer nominates an address.
     before: Option<SocketAddr>,
     /// `None` for a lite agent.

@@ -28,7 +28,7 @@ pub struct Receiver {
     /// key.
     mki_len: usize,
     /// The source of the last packet is the last element.
-    sources: SmallVec<[Box<Source>; 1]>,
+    sources: SmallVec<Box<Source>, 1>,
     /// Finds the rollover counters of sources that another node has received before.
     search: Option<Search>,
     /// See [`Receiver::is_fresh`].
@@ -38,7 +38,7 @@ pub struct Receiver {
     /// The progress under the former key of sources that have sent nothing under this one.
     before: Vec<Progress>,
     /// The source of the last packet is the last element.
-    rtcp_sources: SmallVec<[(u32, Box<Window>); 1]>,
+    rtcp_sources: SmallVec<(u32, Box<Window>), 1>,
 }
 
 /// A source, and how it numbers its packets.
@@ -76,7 +76,7 @@ enum Guess {
 }
 
 /// Possible indexes of a packet, the most likely first.
-type Guesses = SmallVec<[Guess; 4]>;
+type Guesses = SmallVec<Guess, 4>;
 
 impl Receiver {
     pub fn new(key: &MasterKey, mki_len: usize) -> Receiver {
@@ -144,8 +144,8 @@ impl Receiver {
             return Err(Error::Repeated);
         }
         // A wrong guess destroys the packet's content with GCM, so keep a copy.
-        let copy: SmallVec<[u8; 2048]> = match &self.rtp {
-            Cipher::Gcm(_) if guesses.len() > 1 || searches => SmallVec::from_slice(packet),
+        let copy: SmallVec<u8, 2048> = match &self.rtp {
+            Cipher::Gcm(_) if guesses.len() > 1 || searches => SmallVec::from(&*packet),
             Cipher::Gcm(_) | Cipher::Cm(_) => SmallVec::new(),
         };
         if let Some((len, guess)) = self.try_each(packet, &copy, header, guesses)? {
@@ -190,7 +190,7 @@ impl Receiver {
     /// over before we saw it. RFC 3711 has no way to find out, so assume a rollover counter of 0,
     /// or the counter that the source had under the former key.
     fn guess_first(&self, ssrc: u32, sequence: u16) -> Guesses {
-        let mut guesses = Guesses::from_slice(&[Guess::Known(sequence.into())]);
+        let mut guesses = Guesses::from([Guess::Known(sequence.into())]);
         let before = self.before.iter().find(|before| before.ssrc == ssrc);
         let kept = before.map(|before| estimate(before.index, sequence));
         guesses.extend(kept.filter(|index| *index >= ROLL).map(Guess::Known));
@@ -296,7 +296,7 @@ impl Receiver {
                 // §9.3).
                 let head = if encrypted { RTCP_HEADER } else { len };
                 let (head, rest) = packet.split_at_mut(head);
-                let aad: SmallVec<[u8; 256]> = head.iter().chain(&word).copied().collect();
+                let aad: SmallVec<u8, 256> = head.iter().chain(&word).copied().collect();
                 let body = rest.get_mut(..len + 16 - head.len()).unwrap_or_default();
                 gcm.open(at, &aad, body)?;
             }

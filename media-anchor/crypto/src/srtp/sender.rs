@@ -54,7 +54,7 @@ pub struct Sender {
     rtp: Cipher,
     rtcp: Cipher,
     /// The source of the last packet is the last element.
-    sources: SmallVec<[Box<Source>; 1]>,
+    sources: SmallVec<Box<Source>, 1>,
     /// All SSRCs that outgoing RTP packets have used.
     used: HashSet<u32>,
     /// Added to each SSRC.
@@ -205,7 +205,7 @@ impl Sender {
                 cm.write_tag(packet, index, tag);
             }
             Cipher::Gcm(gcm) => {
-                let aad: SmallVec<[u8; 16]> = head.iter().chain(&index).copied().collect();
+                let aad: SmallVec<u8, 16> = head.iter().chain(&index).copied().collect();
                 let (tag, slot) = trailer.split_at_mut(16);
                 tag.copy_from_slice(&gcm.seal(at, &aad, body)?);
                 slot.copy_from_slice(&index);

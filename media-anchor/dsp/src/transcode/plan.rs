@@ -10,7 +10,7 @@ use crate::codec::{Law, OpusSettings, amr, ends_talkspurt, packet_ticks};
 pub struct TranscodingPlan {
     /// One for each payload type of audio. For `tones` or `packet_time`, both formats may be the
     /// same.
-    pub formats: SmallVec<[Transcoding; 1]>,
+    pub formats: SmallVec<Transcoding, 1>,
     /// The payload type of comfort noise (RFC 3389) of the sender, if it has one.
     pub comfort_noise_from: Option<u8>,
     /// The payload type of comfort noise of the receiver, if it has one.

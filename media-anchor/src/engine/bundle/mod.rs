@@ -27,7 +27,7 @@ pub(super) struct Bundled {
     /// This stream is the group's transport.
     is_transport: bool,
     /// The sources that a MID or a payload type has shown to be of this stream.
-    learnt: SmallVec<[u32; LEARNT_MAX]>,
+    learnt: SmallVec<u32, LEARNT_MAX>,
 }
 
 impl Bundled {

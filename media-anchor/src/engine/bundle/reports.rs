@@ -55,7 +55,8 @@ pub(super) fn share(
 fn report(part: &[u8], is_own_sender: bool, is_received: impl Fn(u32) -> bool) -> Option<Vec<u8>> {
     let &[first, kind, ..] = part else { return None };
     let blocks_at = if kind == SENDER_REPORT { 28 } else { 8 };
-    let blocks = part.get(blocks_at..)?.chunks_exact(BLOCK).take(usize::from(first & 0x1f));
+    let (blocks, _) = part.get(blocks_at..)?.as_chunks::<BLOCK>();
+    let blocks = blocks.iter().take(usize::from(first & 0x1f)).map(|block| block.as_slice());
     let blocks: Vec<&[u8]> = blocks.filter(|it| word(it, 0).is_some_and(&is_received)).collect();
     if blocks.is_empty() && !is_own_sender {
         return None;

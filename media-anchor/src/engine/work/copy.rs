@@ -141,7 +141,7 @@ fn plan(copy: &RecorderCopy, processing: &Processing) -> Option<TranscodingPlan>
     let statics = AudioCodec::BUILT_IN.into_iter().filter_map(|codec| {
         Some(AudioFormat { payload_type: codec.static_payload_type()?, codec })
     });
-    let mut formats = SmallVec::<[Transcoding; 1]>::new();
+    let mut formats = SmallVec::<Transcoding, 1>::new();
     for from in processing.formats.iter().copied().chain(converted).chain(statics) {
         let is_known = formats.iter().any(|known| known.from.payload_type == from.payload_type);
         if !is_known && accepted_as(copy, from.payload_type).is_none() {

@@ -10,7 +10,7 @@ use media_types::{
     AudioCodec, AudioFormat, Digit, Dtmf, DtmfForm, DtmfUse, EventFormat, PacketTime, Processing,
     Side, Transcoding,
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::super::{Output, dtmf};
 use super::context::StreamContext;
@@ -206,7 +206,7 @@ impl Inlet {
         packet: &[u8],
     ) -> Pieces {
         let (Some(lane), Some((header, payload))) = (&self.lane, Header::split(packet)) else {
-            return smallvec![Piece::Audio(rtp::copy(packet))];
+            return SmallVec::from([Piece::Audio(rtp::copy(packet))]);
         };
         // A packet without a payload only keeps a NAT open (RFC 6263).
         if payload.is_empty() {
@@ -218,7 +218,7 @@ impl Inlet {
         if transcoding.is_none() && !is_noise {
             let is_shared = processing.convert.is_empty() || processing.formats.iter().any(is_its);
             if !is_shared {
-                return smallvec![Piece::Bad(None)];
+                return SmallVec::from([Piece::Bad(None)]);
             }
             return self.enter(context, side, Input::Shared(rtp::copy(packet)));
         }
@@ -418,7 +418,7 @@ fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<Tr
 }
 
 /// The formats of an endpoint that can carry tones, each transcoded to itself.
-fn identity_transcodings(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
+fn identity_transcodings(processing: &Processing) -> SmallVec<Transcoding, 1> {
     let carries_tones = |format: &&AudioFormat| {
         matches!(format.codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722)
     };

@@ -11,7 +11,7 @@ use media_dsp::{
 };
 use media_types::{AmrFormat, AudioCodec};
 use parking_lot::Mutex;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::ids::slot;
 use crate::links::SideId;
@@ -64,16 +64,16 @@ impl From<Transcoded<'_>> for Piece {
     }
 }
 
-pub(super) type Pieces = SmallVec<[Piece; 2]>;
-pub(super) type SortedInputs = SmallVec<[Sorted<Input>; 1]>;
+pub(super) type Pieces = SmallVec<Piece, 2>;
+pub(super) type SortedInputs = SmallVec<Sorted<Input>, 1>;
 
 impl Input {
     /// The result of the packet without a lane.
     pub(super) fn unchanged(self) -> Pieces {
         match self {
-            Input::Audio(packet) | Input::Shared(packet) => smallvec![Piece::Audio(packet)],
-            Input::Event { packet, .. } => smallvec![Piece::Event(packet)],
-            Input::Removed(header) => smallvec![Piece::Removed(header)],
+            Input::Audio(packet) | Input::Shared(packet) => SmallVec::from([Piece::Audio(packet)]),
+            Input::Event { packet, .. } => SmallVec::from([Piece::Event(packet)]),
+            Input::Removed(header) => SmallVec::from([Piece::Removed(header)]),
             Input::Pause => Pieces::new(),
         }
     }
@@ -127,14 +127,16 @@ impl Lane {
 
     /// Takes an input in the order of arrival. Returns those that are ready for a job.
     pub(super) fn sort(&mut self, now: Instant, input: Input) -> SortedInputs {
-        let Some((header, payload)) = input.split() else { return smallvec![Sorted::Next(input)] };
+        let Some((header, payload)) = input.split() else {
+            return SmallVec::from([Sorted::Next(input)]);
+        };
         if self.reorder_buffer.is_none()
             && self.transcodings.needs_order(header.payload_type, payload)
         {
             self.reorder_buffer = Some(ReorderBuffer::new(ReorderLimits::SPEECH));
         }
         let Some(reorder_buffer) = &mut self.reorder_buffer else {
-            return smallvec![Sorted::Next(input)];
+            return SmallVec::from([Sorted::Next(input)]);
         };
         let mut ready = SortedInputs::new();
         reorder_buffer.push(now, header.ssrc, header.sequence, input, |input| ready.push(input));
@@ -242,16 +244,16 @@ impl Job {
                     let timestamp = began.timestamp.wrapping_add(later);
                     Header { timestamp, ..began }.write_to(&mut packet);
                 }
-                smallvec![Piece::Event(packet)]
+                SmallVec::from([Piece::Event(packet)])
             }
             Input::Shared(packet) => {
                 // The transcoder must not take the packet's number for a loss.
                 if let Some((header, _)) = Header::split(&packet) {
                     transcoder.pass(header);
                 }
-                smallvec![Piece::Audio(packet)]
+                SmallVec::from([Piece::Audio(packet)])
             }
-            Input::Removed(header) => smallvec![Piece::Removed(transcoder.pass(header))],
+            Input::Removed(header) => SmallVec::from([Piece::Removed(transcoder.pass(header))]),
         };
         Done { side_id: self.side_id, lane: self.lane, pieces }
     }
@@ -267,13 +269,15 @@ impl Job {
 
     /// Drops the packet, because its worker is behind.
     pub(crate) fn refuse(self) -> Done {
-        Done { side_id: self.side_id, lane: self.lane, pieces: smallvec![Piece::Late] }
+        Done { side_id: self.side_id, lane: self.lane, pieces: SmallVec::from([Piece::Late]) }
     }
 }
 
 /// Transcodes a packet of audio or comfort noise.
 pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
-    let Some((header, payload)) = Header::split(packet) else { return smallvec![Piece::Bad(None)] };
+    let Some((header, payload)) = Header::split(packet) else {
+        return SmallVec::from([Piece::Bad(None)]);
+    };
     let mut pieces = Pieces::new();
     let result = transcoder.convert(header, payload, |transcoded| pieces.push(transcoded.into()));
     if result.is_err() {
@@ -291,7 +295,7 @@ impl Job {
         use media_types::{AudioFormat, Side, Transcoding};
         let from = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
         let to = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
-        let formats = smallvec![Transcoding { from, to }];
+        let formats = SmallVec::from([Transcoding { from, to }]);
         let lane = Lane::new(0, TranscodingPlan { formats, ..TranscodingPlan::default() });
         let header = Header { marker: false, payload_type: 8, sequence: 0, timestamp: 0, ssrc: 1 };
         let side_id = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };

@@ -18,7 +18,7 @@ use crate::record::{FileId, RecordCommand, Step};
 #[derive(Default)]
 pub(super) struct Taps {
     /// The open files: two while the sides change from one file to another.
-    files: SmallVec<[OpenFile; 1]>,
+    files: SmallVec<OpenFile, 1>,
     sides: [SideTap; 2],
     /// The number of copiers so far.
     copiers: u32,
@@ -65,7 +65,7 @@ impl Taps {
             let tap = &mut self.sides[slot(side)];
             tap.file = file;
         }
-        self.files.retain(|open| {
+        self.files.retain_mut(|open| {
             let named = processing.iter().filter_map(|processing| processing.tap.file.as_ref());
             let pauses = named.filter(|file| file.name == open.name).map(|file| file.paused);
             match pauses.reduce(|a, b| a || b) {

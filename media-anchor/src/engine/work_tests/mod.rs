@@ -395,7 +395,7 @@ fn shares(samples: &[i16], hz: f64) -> Vec<f64> {
         }
         (sine * sine + cosine * cosine) / 80.0 / power
     };
-    samples.chunks_exact(160).map(share).collect()
+    samples.as_chunks::<160>().0.iter().map(|frame| share(frame)).collect()
 }
 
 /// For how many milliseconds the packets have this tone and little else.

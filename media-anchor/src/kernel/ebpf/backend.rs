@@ -19,7 +19,6 @@ use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
 use super::audio::{self, AUDIO};
 use super::intake::Intakes;
 use super::load_error::{LoadError, errno_of, refused, rejected};
-use super::loader::loader;
 use super::map::Map;
 use super::ring::Ring;
 use crate::offload::{Copies, Intake};
@@ -84,7 +83,7 @@ impl Ebpf {
 }
 
 fn load(size: u32, ring: &Ring) -> Result<Loaded, LoadError> {
-    let mut ebpf = loader()
+    let mut ebpf = aya::EbpfLoader::new()
         .map_max_entries("m4", size)
         .map_max_entries("m6", size)
         .load(OBJECT)
@@ -273,7 +272,7 @@ impl Backend for Ebpf {
     fn prepare(&mut self, device: &Device) {
         // While the kernel adds the qdisc, the device drops all outgoing packets.
         if device.ethernet && before_tcx() {
-            add_qdisc(&device.name);
+            add_qdisc(device);
         }
     }
 
@@ -288,9 +287,9 @@ impl Backend for Ebpf {
         let program = program.map_err(|_| Fault::TableGone)?;
         if before_tcx() {
             // Before tcx, a filter outlives its process. Remove the filter of a dead one.
-            prepare_filter(&device.name);
+            prepare_filter(device);
         }
-        let link = program.attach(&device.name, TcAttachType::Ingress).map_err(|error| {
+        let link = program.attach(device.index, TcAttachType::Ingress).map_err(|error| {
             tracing::debug!(device = device.name, %error, "eBPF program not attached");
             fault(errno_of(&error).unwrap_or(Errno::EIO))
         })?;
@@ -417,17 +416,19 @@ fn before_tcx() -> bool {
 }
 
 /// Adds the clsact qdisc if it is missing.
-fn add_qdisc(device: &str) {
-    if let Err(error) = tc::qdisc_add_clsact(device) {
-        tracing::debug!(device, %error, "clsact not added (it may be there)");
+fn add_qdisc(device: &Device) {
+    if let Err(error) = tc::qdisc_add_clsact(device.index) {
+        tracing::debug!(device = device.name, %error, "clsact not added (it may be there)");
     }
 }
 
 /// Makes room for our filter, and detaches the filter of a former process.
-fn prepare_filter(device: &str) {
+fn prepare_filter(device: &Device) {
     add_qdisc(device);
-    if let Err(error) = tc::qdisc_detach_program(device, TcAttachType::Ingress, PROGRAM) {
-        tracing::debug!(device, %error, "no filter of a former process");
+    if let Err(error) =
+        tc::qdisc_detach_program(device.index, TcAttachType::Ingress.into(), PROGRAM)
+    {
+        tracing::debug!(device = device.name, %error, "no filter of a former process");
     }
 }
 

@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 
 use super::clock::KernelClock;
 use super::load_error::{LoadError, refused, rejected};
-use super::loader::loader;
 use crate::offload::{Intake, Tuple};
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/intake.bpf.o"));
@@ -50,7 +49,7 @@ struct ThreadIntake {
 
 impl Intakes {
     pub(super) fn load(threads: usize) -> Result<(Intakes, Vec<Box<dyn Intake>>), LoadError> {
-        let mut ebpf = loader().load(OBJECT).map_err(|error| refused(&error))?;
+        let mut ebpf = aya::Ebpf::load(OBJECT).map_err(|error| refused(&error))?;
         let program = ebpf.program_mut(PROGRAM).ok_or(LoadError::Incomplete)?;
         let program: &mut SchedClassifier =
             program.try_into().map_err(|error: ProgramError| refused(&error))?;
@@ -156,7 +155,7 @@ impl Intake for ThreadIntake {
         let mut value = [0; 16];
         value[..8].copy_from_slice(&clock.ns(until).to_ne_bytes());
         value[8..12].copy_from_slice(&self.thread.to_ne_bytes());
-        if let Err(error) = self.cleared.insert(key(flow, device), value, 0) {
+        if let Err(error) = self.cleared.insert(&key(flow, device), &value, 0) {
             tracing::debug!(%error, "a flow stays on its socket");
         }
         // A packet must not wait for this lock. The next clearance names the device again.

@@ -83,7 +83,6 @@ mod tests {
     use aya::programs::SchedClassifier;
 
     use super::super::backend::{Ebpf, OBJECT, PROGRAM};
-    use super::super::loader::loader;
     use super::*;
 
     #[test]
@@ -99,7 +98,7 @@ mod tests {
                 instruction[4] = 64;
             }
         }
-        let mut ebpf = loader().load(&object).unwrap();
+        let mut ebpf = aya::Ebpf::load(&object).unwrap();
         let program: &mut SchedClassifier = ebpf.program_mut(PROGRAM).unwrap().try_into().unwrap();
         let error = rejected(PROGRAM, &program.load().unwrap_err()).to_string();
         assert!(error.starts_with("the kernel's verifier rejects sbc_relay: "), "{error}");

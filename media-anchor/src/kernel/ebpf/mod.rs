@@ -2,14 +2,14 @@
 //! family.
 //!
 //! ```text
-//! relay.bpf.c  the program, compiled by build.rs; common.bpf.h has what it shares with intake.bpf.c
-//! loader.rs    the loader of all programs; load_error.rs explains why one does not load
-//! map.rs       access to the maps by bpf(2)
-//! audio.rs     the part of an element that is for RTP with audio
-//! clock.rs     the times that the program writes
-//! ring.rs      the copies of recorded packets
-//! intake.rs    the rings of the relay threads, which intake.bpf.c fills
-//! backend.rs   the implementation of `Backend`: loading (with aya) and attaching
+//! relay.bpf.c    the program, compiled by build.rs; common.bpf.h has what it shares with intake.bpf.c
+//! load_error.rs  why a program does not load
+//! map.rs         access to the maps by bpf(2)
+//! audio.rs       the part of an element that is for RTP with audio
+//! clock.rs       the times that the program writes
+//! ring.rs        the copies of recorded packets
+//! intake.rs      the rings of the relay threads, which intake.bpf.c fills
+//! backend.rs     the implementation of `Backend`: loading (with aya) and attaching
 //! ```
 //!
 //! The program, its maps and its links belong to descriptors of this process, and end with it.
@@ -19,10 +19,8 @@ mod backend;
 mod clock;
 mod intake;
 mod load_error;
-mod loader;
 mod map;
 mod ring;
 
 pub(crate) use backend::{Ebpf, PROGRAM};
 pub(crate) use load_error::{LoadError, refused, rejected};
-pub(crate) use loader::loader;

@@ -2,7 +2,7 @@
 //! those of `linux/netfilter/nf_tables.h`.
 
 use hashbrown::HashMap;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::super::netlink::{Attrs, be32};
 use super::packet::LOAD_MAX;
@@ -81,7 +81,7 @@ impl Names {
             b"fib" => Expr::Load(route(attrs)?, register(attrs, 1)?),
             // Media has no options and no extension headers. A test for one gives 0, and a load fails.
             b"exthdr" if number(attrs, 5) == Some(1) => {
-                Expr::Constant(smallvec![0], register(attrs, 1)?)
+                Expr::Constant(SmallVec::from([0]), register(attrs, 1)?)
             }
             b"exthdr" => Expr::Condition(Truth::No),
             b"rt" | b"xfrm" => Expr::Load(Field::PerFlow, register(attrs, 1)?),

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::ruleset::{Device, End, Field};
 use super::value::{Byte, Value, exact, port_between};
@@ -63,22 +63,22 @@ impl Packet<'_> {
             Field::Protocol => exact(&[UDP]),
             // PACKET_HOST
             Field::PacketType => exact(&[0]),
-            Field::Mark => Value::from_slice(&metadata.mark),
+            Field::Mark => Value::from(&metadata.mark[..]),
             Field::DeviceIndex(device) => match self.device(device) {
                 Some((index, _)) => exact(&index.to_ne_bytes()),
-                None => smallvec![Byte::PER_FLOW; 4],
+                None => SmallVec::from([Byte::PER_FLOW; 4]),
             },
             Field::DeviceName(device) => self.device_name(device),
             Field::ConnectionState => {
-                let mut state = smallvec![Byte::ZERO; 4];
+                let mut state = SmallVec::from([Byte::ZERO; 4]);
                 state[if cfg!(target_endian = "little") { 0 } else { 3 }] = metadata.connection;
                 state
             }
             Field::AddressType(end) => exact(&u32::from(self.address_type(end)).to_ne_bytes()),
             Field::AddressTypeBit(end) => exact(&(1u16 << self.address_type(end)).to_ne_bytes()),
             Field::HasReturnRoute => exact(&[1]),
-            Field::PerFlow => smallvec![Byte::PER_FLOW; 16],
-            Field::PerPacket => smallvec![Byte::PER_PACKET; 16],
+            Field::PerFlow => SmallVec::from([Byte::PER_FLOW; 16]),
+            Field::PerPacket => SmallVec::from([Byte::PER_PACKET; 16]),
         }
     }
 
@@ -96,7 +96,7 @@ impl Packet<'_> {
         match address {
             Some(IpAddr::V4(ip)) => exact(&ip.octets()),
             Some(IpAddr::V6(ip)) => exact(&ip.octets()),
-            None => smallvec![Byte::PER_FLOW; if self.local.is_ipv4() { 4 } else { 16 }],
+            None => smallvec::from_elem(Byte::PER_FLOW, if self.local.is_ipv4() { 4 } else { 16 }),
         }
     }
 
@@ -117,7 +117,7 @@ impl Packet<'_> {
 
     fn device_name(&self, device: Device) -> Value {
         let Some((_, name)) = self.device(device) else {
-            return smallvec![Byte::PER_FLOW; DEVICE_NAME_LEN];
+            return SmallVec::from([Byte::PER_FLOW; DEVICE_NAME_LEN]);
         };
         let mut name = exact(name.as_bytes());
         name.resize(DEVICE_NAME_LEN, Byte::ZERO);
@@ -133,7 +133,7 @@ impl Packet<'_> {
         }
     }
 
-    fn ip_header(&self) -> smallvec::SmallVec<[Byte; 40]> {
+    fn ip_header(&self) -> smallvec::SmallVec<Byte, 40> {
         const ANY: Byte = Byte::PER_PACKET;
         let (class, unknown, varies) = self.traffic_class();
         let mut header = smallvec::SmallVec::new();

@@ -5,14 +5,14 @@
 
 use std::io;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::set::Set;
 use super::value::Truth;
 
 const TCP: u8 = 6;
 
-pub(super) type Bytes = SmallVec<[u8; 16]>;
+pub(super) type Bytes = SmallVec<u8, 16>;
 
 /// The rules of other programs in the node's network namespace.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -181,7 +181,7 @@ impl Expr {
                 source: 0,
                 target: 0,
                 mask: mask.into(),
-                xor: smallvec![0; mask.len()],
+                xor: smallvec::from_elem(0, mask.len()),
             },
             Expr::compare(0, &value, &value, is_inverted),
         ]

@@ -63,7 +63,7 @@ impl Set {
         for (at, element) in listed.iter().enumerate().filter(|(_, it)| it.is_member) {
             let high = match (&keys, listed.get(at + 1)) {
                 (Keys::Intervals, Some(next)) => predecessor(&next.key),
-                (Keys::Intervals, None) => Bytes::from_elem(0xff, key_len),
+                (Keys::Intervals, None) => smallvec::from_elem(0xff, key_len),
                 (Keys::Exact | Keys::ConcatenatedIntervals(_), _) => {
                     element.key_end.as_ref().unwrap_or(&element.key).clone()
                 }

@@ -43,7 +43,7 @@ pub(super) struct Byte {
     varies: bool,
 }
 
-pub(super) type Value = SmallVec<[Byte; 16]>;
+pub(super) type Value = SmallVec<Byte, 16>;
 
 impl Byte {
     pub(super) const ZERO: Byte = Byte::exact(0);

@@ -1,7 +1,7 @@
 //! Converts the matches and targets of iptables into expressions. iptables-nft and iptables-legacy both
 //! store them as the structures of `linux/netfilter/xt_*.h`, in host byte order.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::ruleset::{End, Expr, Field, Range, Verdict};
 use super::value::Truth;
@@ -172,7 +172,7 @@ impl Extension<'_> {
         for (end, at, bit) in [(End::Source, 0, 1), (End::Destination, 32, 2)] {
             if flags & bit != 0 {
                 // An IPv4 address is followed by zeros, here and in the bounds.
-                exprs.push(Expr::Constant(smallvec![0; 16], 0));
+                exprs.push(Expr::Constant(SmallVec::from([0; 16]), 0));
                 exprs.push(Expr::Load(Field::Address(end), 0));
                 let (low, high) = self.data.get(at..at + 32)?.split_at(16);
                 exprs.push(Expr::compare(0, low, high, flags & bit << 4 != 0));

@@ -288,7 +288,7 @@ pub(super) fn data4(leaves: &[u8], oif: u32, via: Ipv4Addr, dscp: u8) -> [u8; DA
     let (mark, fixed) = ([0x45, dscp << 2], [TTL + 1, IPPROTO_UDP]);
     let (addresses, _) = leaves.split_at(8);
     let header = [&mark[..], &DONT_FRAGMENT, &fixed, addresses].concat();
-    let words = header.chunks_exact(2).map(|w| u32::from(u16::from_be_bytes([w[0], w[1]])));
+    let words = header.as_chunks().0.iter().map(|word| u32::from(u16::from_be_bytes(*word)));
     let sum: u32 = words.sum();
     let sum = (sum & 0xffff) + (sum >> 16);
     let [_, _, checksum @ ..] = (!((sum & 0xffff) + (sum >> 16))).to_be_bytes();

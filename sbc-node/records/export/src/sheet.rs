@@ -113,7 +113,7 @@ mod tests {
         ) {
             let line = lines([[Cell::text("x"), Cell::text(&text)]]);
             prop_assert_eq!(line.lines().count(), 1);
-            for delimiter in [b',', b';'] {
+            for delimiter in *b",;" {
                 let mut reader = csv::ReaderBuilder::new();
                 reader.has_headers(false).delimiter(delimiter);
                 let row = reader.from_reader(line.as_bytes()).records().next().unwrap().unwrap();

@@ -33,7 +33,7 @@ pub(crate) struct Responder<'a> {
     pub(crate) facts: &'a mut Facts,
     pub(crate) callee: &'a mut ConnectedIdentity,
     pub(crate) owed_prack: &'a mut Option<OwedPrack>,
-    pub(crate) early_tags: &'a mut SmallVec<[Arc<str>; 0]>,
+    pub(crate) early_tags: &'a mut SmallVec<Arc<str>, 0>,
 }
 
 /// The identities of both sides, and the legs that show them in our From. It sends no message.

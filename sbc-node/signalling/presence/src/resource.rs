@@ -31,7 +31,7 @@ pub(super) struct Resource {
     pub(super) mailbox: Mailbox,
     pub(super) inbox: Inbox,
     /// Indexes of the subscriptions to it.
-    pub(super) watchers: SmallVec<[u32; 4]>,
+    pub(super) watchers: SmallVec<u32, 4>,
     /// Lists on shards of this node that have the user as a member.
     pub(super) followers: Vec<Follower>,
     /// The members, if this is a list.

@@ -72,7 +72,7 @@ pub(super) struct Context {
     manner: Manner,
     search: Search,
     claims: Claims,
-    forks: SmallVec<[Fork; 1]>,
+    forks: SmallVec<Fork, 1>,
     failures: Failures,
     received: Instant,
     is_cancelled: bool,

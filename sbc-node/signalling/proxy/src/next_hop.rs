@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::cx::Cx;
 use super::token::{Party, Reach};
@@ -24,7 +24,7 @@ pub(super) enum HopCandidate {
 }
 
 /// The next hops for one target, best first.
-pub(super) type HopCandidates = SmallVec<[HopCandidate; 2]>;
+pub(super) type HopCandidates = SmallVec<HopCandidate, 2>;
 
 /// The use of the addresses that a name has.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<HopCandidat
                 known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
                 return Some(of_servers(cx, hop, needs, known));
             }
-            Some(smallvec![HopCandidate::Name(Box::new((query, Pick::All)))])
+            Some(SmallVec::from([HopCandidate::Name(Box::new((query, Pick::All)))]))
         }
         NextHop::Address(target) if cx.routing.servers().are_well() => {
             Some(near(cx, hop, needs.group, target).into_iter().collect())
@@ -131,7 +131,7 @@ pub(super) fn of_relay(
         // The CANCEL and the answer to a challenge must find the same server.
         affinity: Some(Affinity::of(request.call_id().unwrap_or(""))),
     };
-    smallvec![HopCandidate::Name(Box::new((query, Pick::Relay(interface, needs))))]
+    SmallVec::from([HopCandidate::Name(Box::new((query, Pick::Relay(interface, needs))))])
 }
 
 fn relayed(cx: &Cx<'_>, id: InterfaceId, needs: Needs, targets: &[Target]) -> HopCandidates {

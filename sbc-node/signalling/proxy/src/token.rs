@@ -57,7 +57,7 @@ const IPV6: u8 = 0x10;
 const CONNECTED: u8 = 0x20;
 
 const BYTES_MAX: usize = 96;
-type Fields = SmallVec<[u8; BYTES_MAX]>;
+type Fields = SmallVec<u8, BYTES_MAX>;
 
 /// Keeps a hash for one purpose from serving another.
 #[derive(Clone, Copy)]
@@ -276,7 +276,7 @@ impl Signer {
 
     fn seal(&self, purpose: Purpose, texts: &[&str], mut fields: Fields) -> Sealed {
         let signature = self.hash(purpose, texts, &fields);
-        fields.extend_from_slice(&signature.to_be_bytes());
+        fields.extend_from_slice_copy(&signature.to_be_bytes());
         Sealed(fields)
     }
 
@@ -352,8 +352,8 @@ impl Signer {
         trunk: TrunkMark,
         target: &Target,
     ) -> u64 {
-        let mut fields = Fields::from_slice(&request_fingerprint.to_be_bytes());
-        fields.extend_from_slice(&trunk.0);
+        let mut fields = Fields::from(request_fingerprint.to_be_bytes());
+        fields.extend_from_slice_copy(&trunk.0);
         fields.push(code_of(target.transport));
         put_address(&mut fields, target.addr);
         self.hash(Purpose::Branch, &[], &fields)
@@ -402,18 +402,18 @@ impl Signer {
     pub(super) fn seal_via(&self, token: &ViaToken, branch: &str, request: &Message) -> Sealed {
         let has_port = token.reply_port != token.flow.remote.port();
         let flags = flag(token.is_stateless, STATELESS) | flag(has_port, REPLY_PORT);
-        let mut fields = Fields::from_slice(&[VERSION | flags | token.credentials.0]);
+        let mut fields = Fields::from([VERSION | flags | token.credentials.0]);
         put_flow(&mut fields, &token.flow);
-        fields.extend_from_slice(&token.responder.trunk.0);
-        fields.extend_from_slice(&token.responder.host);
+        fields.extend_from_slice_copy(&token.responder.trunk.0);
+        fields.extend_from_slice_copy(&token.responder.host);
         if has_port {
-            fields.extend_from_slice(&token.reply_port.to_be_bytes());
+            fields.extend_from_slice_copy(&token.reply_port.to_be_bytes());
         }
         if let Some(fingerprint) = token.loop_fingerprint {
-            fields.extend_from_slice(&fingerprint.to_be_bytes());
+            fields.extend_from_slice_copy(&fingerprint.to_be_bytes());
             if let Some(Siblings { at_once, has_successor, fingerprint }) = token.siblings {
                 fields.push(at_once | flag(has_successor, SUCCESSOR));
-                fields.extend_from_slice(&fingerprint.to_be_bytes());
+                fields.extend_from_slice_copy(&fingerprint.to_be_bytes());
             }
         }
         self.seal(Purpose::Via, &via_texts(branch, request), fields)
@@ -475,7 +475,7 @@ impl Signer {
         let before = before.and_then(|value| Unsealed::read(value.uri().ok()?.user()?));
         let is_adjacent = before.is_some_and(|it| self.verifies(Purpose::Dialog, &texts, &it));
         let flags = flag(is_stateless, STATELESS) | flag(is_adjacent, ADJACENT);
-        let mut fields = Fields::from_slice(&[VERSION | flags]);
+        let mut fields = Fields::from([VERSION | flags]);
         put_party(&mut fields, caller);
         put_party(&mut fields, callee);
         fields.extend(caller.own_port.into_iter().flat_map(u16::to_be_bytes));
@@ -489,9 +489,9 @@ impl Signer {
         registrar: TrunkMark,
         is_stateless: bool,
     ) -> Sealed {
-        let mut fields = Fields::from_slice(&[VERSION | PATH | flag(is_stateless, STATELESS)]);
+        let mut fields = Fields::from([VERSION | PATH | flag(is_stateless, STATELESS)]);
         put_party(&mut fields, phone);
-        fields.extend_from_slice(&registrar.0);
+        fields.extend_from_slice_copy(&registrar.0);
         fields.extend(phone.own_port.into_iter().flat_map(u16::to_be_bytes));
         self.seal(Purpose::Path, &[], fields)
     }
@@ -603,25 +603,25 @@ fn code_of(transport: Transport) -> u8 {
 
 fn put_address(fields: &mut Fields, address: SocketAddr) {
     match address.ip() {
-        IpAddr::V4(ip) => fields.extend_from_slice(&ip.octets()),
-        IpAddr::V6(ip) => fields.extend_from_slice(&ip.octets()),
+        IpAddr::V4(ip) => fields.extend_from_slice_copy(&ip.octets()),
+        IpAddr::V6(ip) => fields.extend_from_slice_copy(&ip.octets()),
     }
-    fields.extend_from_slice(&address.port().to_be_bytes());
+    fields.extend_from_slice_copy(&address.port().to_be_bytes());
 }
 
 fn put_flow(fields: &mut Fields, flow: &FlowMark) {
     let flags = flag(flow.remote.is_ipv6(), IPV6) | flag(flow.conn.is_some(), CONNECTED);
     let SocketMark { interface: [a, b], listener: [c, d] } = flow.socket;
-    fields.extend_from_slice(&[code_of(flow.transport) | flags, a, b, c, d]);
+    fields.extend_from_slice_copy(&[code_of(flow.transport) | flags, a, b, c, d]);
     put_address(fields, flow.remote);
     if let Some(conn) = flow.conn {
-        fields.extend_from_slice(&conn.0.to_be_bytes());
+        fields.extend_from_slice_copy(&conn.0.to_be_bytes());
     }
 }
 
 fn put_party(fields: &mut Fields, party: &Party) {
     put_flow(fields, &party.flow);
-    fields.extend_from_slice(&party.trunk.0);
+    fields.extend_from_slice_copy(&party.trunk.0);
     fields.push(match party.reach {
         Reach::Flow => 0,
         Reach::Source => 1,

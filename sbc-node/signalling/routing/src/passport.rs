@@ -130,7 +130,7 @@ pub fn diversion_chain<'p>(
     let mut at = reached.iter().position(is_there);
     while let Some((before, passport)) = at.and_then(|at| reached.get(at)) {
         chain.push(*passport);
-        at = Some(*before).filter(|_| !std::ptr::eq(*passport, first));
+        at = if std::ptr::eq(*passport, first) { None } else { Some(*before) };
     }
     chain
 }

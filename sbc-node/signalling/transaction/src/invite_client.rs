@@ -43,7 +43,7 @@
 
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::TimerConfig;
 
@@ -105,13 +105,13 @@ pub enum Action {
     ReleaseRequest,
 }
 
-pub type Actions = SmallVec<[Action; 6]>;
+pub type Actions = SmallVec<Action, 6>;
 
 impl InviteClient {
     /// Sends the INVITE. Timer A does not run over a reliable transport.
     pub fn start(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         let mut actions: Actions =
-            smallvec![Action::SendRequest, Action::Start(Timer::B, timers.b)];
+            SmallVec::from([Action::SendRequest, Action::Start(Timer::B, timers.b)]);
         if !reliable {
             actions.push(Action::Start(Timer::A, timers.t1));
         }
@@ -123,53 +123,57 @@ impl InviteClient {
     pub fn step(self, input: Input, timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         use Action as Do;
         use InviteClient as S;
-        let stay: (Self, Actions) = (self, smallvec![]);
+        let stay: (Self, Actions) = (self, SmallVec::new());
         match (self, input) {
-            (S::Calling { .. }, Input::Provisional) => {
-                (S::Proceeding, smallvec![Do::Stop(Timer::A), Do::Stop(Timer::B), Do::Deliver])
-            }
+            (S::Calling { .. }, Input::Provisional) => (
+                S::Proceeding,
+                SmallVec::from([Do::Stop(Timer::A), Do::Stop(Timer::B), Do::Deliver]),
+            ),
             (S::Calling { .. } | S::Proceeding, Input::Success) => (
                 S::Accepted,
-                smallvec![
+                SmallVec::from([
                     Do::Stop(Timer::A),
                     Do::Stop(Timer::B),
                     Do::Stop(Timer::Cancelled),
                     Do::Start(Timer::M, timers.m),
                     Do::ReleaseRequest,
                     Do::Deliver,
-                ],
+                ]),
             ),
             (S::Calling { .. } | S::Proceeding, Input::Failure) => Self::complete(timers, reliable),
             (S::Calling { interval }, Input::Timer(Timer::A)) => {
                 let interval = interval * 2;
-                (S::Calling { interval }, smallvec![Do::SendRequest, Do::Start(Timer::A, interval)])
+                (
+                    S::Calling { interval },
+                    SmallVec::from([Do::SendRequest, Do::Start(Timer::A, interval)]),
+                )
             }
             (S::Calling { .. }, Input::Timer(Timer::B)) => {
-                (S::Terminated, smallvec![Do::InformTimeout])
+                (S::Terminated, SmallVec::from([Do::InformTimeout]))
             }
             (S::Calling { .. } | S::Completed, Input::TransportError | Input::Disconnected)
             | (S::Proceeding, Input::Disconnected) => {
-                (S::Terminated, smallvec![Do::InformTransportError])
+                (S::Terminated, SmallVec::from([Do::InformTransportError]))
             }
             (
                 S::Calling { .. },
                 Input::CancelSent | Input::Timer(Timer::D | Timer::M | Timer::Cancelled),
             ) => stay,
 
-            (S::Proceeding, Input::Provisional) => (S::Proceeding, smallvec![Do::Deliver]),
+            (S::Proceeding, Input::Provisional) => (S::Proceeding, SmallVec::from([Do::Deliver])),
             (S::Proceeding, Input::CancelSent) => {
-                (S::Proceeding, smallvec![Do::Start(Timer::Cancelled, timers.cancelled)])
+                (S::Proceeding, SmallVec::from([Do::Start(Timer::Cancelled, timers.cancelled)]))
             }
             (S::Proceeding, Input::Timer(Timer::Cancelled)) => {
-                (S::Terminated, smallvec![Do::InformTimeout])
+                (S::Terminated, SmallVec::from([Do::InformTimeout]))
             }
             (
                 S::Proceeding,
                 Input::TransportError | Input::Timer(Timer::A | Timer::B | Timer::D | Timer::M),
             ) => stay,
 
-            (S::Accepted, Input::Success) => (S::Accepted, smallvec![Do::Deliver]),
-            (S::Accepted, Input::Timer(Timer::M)) => (S::Terminated, smallvec![]),
+            (S::Accepted, Input::Success) => (S::Accepted, SmallVec::from([Do::Deliver])),
+            (S::Accepted, Input::Timer(Timer::M)) => (S::Terminated, SmallVec::new()),
             (
                 S::Accepted,
                 Input::Provisional
@@ -180,8 +184,8 @@ impl InviteClient {
                 | Input::Timer(Timer::A | Timer::B | Timer::D | Timer::Cancelled),
             ) => stay,
 
-            (S::Completed, Input::Failure) => (S::Completed, smallvec![Do::ResendAck]),
-            (S::Completed, Input::Timer(Timer::D)) => (S::Terminated, smallvec![]),
+            (S::Completed, Input::Failure) => (S::Completed, SmallVec::from([Do::ResendAck])),
+            (S::Completed, Input::Timer(Timer::D)) => (S::Terminated, SmallVec::new()),
             (
                 S::Completed,
                 Input::Provisional
@@ -205,12 +209,12 @@ impl InviteClient {
 
     /// Timer D is zero over a reliable transport, so state Completed is skipped.
     fn complete(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
-        let mut actions: Actions = smallvec![
+        let mut actions: Actions = SmallVec::from([
             Action::Stop(Timer::A),
             Action::Stop(Timer::B),
             Action::Stop(Timer::Cancelled),
             Action::SendAck,
-        ];
+        ]);
         let next = if reliable {
             InviteClient::Terminated
         } else {

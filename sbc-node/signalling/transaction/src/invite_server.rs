@@ -38,7 +38,7 @@
 
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::TimerConfig;
 
@@ -106,12 +106,12 @@ pub enum Action {
     ReleaseResponse,
 }
 
-pub type Actions = SmallVec<[Action; 6]>;
+pub type Actions = SmallVec<Action, 6>;
 
 impl InviteServer {
     /// The INVITE has arrived and goes to the TU.
     pub fn start(timers: &TimerConfig) -> (Self, Actions) {
-        let actions = smallvec![Action::Start(Timer::Trying, timers.trying)];
+        let actions = SmallVec::from([Action::Start(Timer::Trying, timers.trying)]);
         (InviteServer::Proceeding { answered: false }, actions)
     }
 
@@ -125,40 +125,41 @@ impl InviteServer {
     pub fn step(self, input: Input, timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         use Action as Do;
         use InviteServer as S;
-        let stay: (Self, Actions) = (self, smallvec![]);
+        let stay: (Self, Actions) = (self, SmallVec::new());
         match (self, input) {
-            (S::Proceeding { answered }, Input::Invite) => {
-                (self, if answered { smallvec![Do::ResendResponse] } else { smallvec![] })
-            }
+            (S::Proceeding { answered }, Input::Invite) => (
+                self,
+                if answered { SmallVec::from([Do::ResendResponse]) } else { SmallVec::new() },
+            ),
             (S::Proceeding { answered: false }, Input::Timer(Timer::Trying)) => {
-                (S::Proceeding { answered: true }, smallvec![Do::SendTrying])
+                (S::Proceeding { answered: true }, SmallVec::from([Do::SendTrying]))
             }
             (S::Proceeding { .. }, Input::Provisional) => (
                 S::Proceeding { answered: true },
-                smallvec![Do::Stop(Timer::Trying), Do::SendResponse],
+                SmallVec::from([Do::Stop(Timer::Trying), Do::SendResponse]),
             ),
             (S::Proceeding { .. }, Input::Success) => (
                 S::Accepted,
-                smallvec![
+                SmallVec::from([
                     Do::Stop(Timer::Trying),
                     Do::SendAndForget,
                     Do::ReleaseResponse,
                     Do::Start(Timer::L, timers.l),
-                ],
+                ]),
             ),
             (S::Proceeding { .. }, Input::Failure) => {
-                let mut actions: Actions = smallvec![
+                let mut actions: Actions = SmallVec::from([
                     Do::Stop(Timer::Trying),
                     Do::SendResponse,
                     Do::Start(Timer::H, timers.h),
-                ];
+                ]);
                 if !reliable {
                     actions.push(Do::Start(Timer::G, timers.t1));
                 }
                 (S::Completed { interval: timers.t1 }, actions)
             }
             (S::Proceeding { .. } | S::Accepted | S::Completed { .. }, Input::TransportError) => {
-                (self, smallvec![Do::InformTransportError])
+                (self, SmallVec::from([Do::InformTransportError]))
             }
             (
                 S::Proceeding { .. },
@@ -166,17 +167,17 @@ impl InviteServer {
                 | Input::Timer(Timer::Trying | Timer::G | Timer::H | Timer::I | Timer::L),
             ) => stay,
 
-            (S::Completed { .. }, Input::Invite) => (self, smallvec![Do::ResendResponse]),
+            (S::Completed { .. }, Input::Invite) => (self, SmallVec::from([Do::ResendResponse])),
             (S::Completed { interval }, Input::Timer(Timer::G)) => {
                 let interval = (interval * 2).min(timers.t2);
                 (
                     S::Completed { interval },
-                    smallvec![Do::ResendResponse, Do::Start(Timer::G, interval)],
+                    SmallVec::from([Do::ResendResponse, Do::Start(Timer::G, interval)]),
                 )
             }
             (S::Completed { .. }, Input::Ack) => Self::confirm(timers, reliable),
             (S::Completed { .. }, Input::Timer(Timer::H)) => {
-                (S::Terminated, smallvec![Do::InformTimeout])
+                (S::Terminated, SmallVec::from([Do::InformTimeout]))
             }
             (
                 S::Completed { .. },
@@ -186,9 +187,9 @@ impl InviteServer {
                 | Input::Timer(Timer::Trying | Timer::I | Timer::L),
             ) => stay,
 
-            (S::Accepted, Input::Success) => (S::Accepted, smallvec![Do::SendAndForget]),
-            (S::Accepted, Input::Ack) => (S::Accepted, smallvec![Do::DeliverAck]),
-            (S::Accepted, Input::Timer(Timer::L)) => (S::Terminated, smallvec![]),
+            (S::Accepted, Input::Success) => (S::Accepted, SmallVec::from([Do::SendAndForget])),
+            (S::Accepted, Input::Ack) => (S::Accepted, SmallVec::from([Do::DeliverAck])),
+            (S::Accepted, Input::Timer(Timer::L)) => (S::Terminated, SmallVec::new()),
             (
                 S::Accepted,
                 Input::Invite
@@ -197,7 +198,7 @@ impl InviteServer {
                 | Input::Timer(Timer::Trying | Timer::G | Timer::H | Timer::I),
             ) => stay,
 
-            (S::Confirmed, Input::Timer(Timer::I)) => (S::Terminated, smallvec![]),
+            (S::Confirmed, Input::Timer(Timer::I)) => (S::Terminated, SmallVec::new()),
             (
                 S::Confirmed,
                 Input::Invite
@@ -225,14 +226,14 @@ impl InviteServer {
     /// Timer I is zero over a reliable transport, so state Confirmed is skipped.
     fn confirm(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         if reliable {
-            return (InviteServer::Terminated, smallvec![]);
+            return (InviteServer::Terminated, SmallVec::new());
         }
-        let actions = smallvec![
+        let actions = SmallVec::from([
             Action::Stop(Timer::G),
             Action::Stop(Timer::H),
             Action::ReleaseResponse,
             Action::Start(Timer::I, timers.t4),
-        ];
+        ]);
         (InviteServer::Confirmed, actions)
     }
 }

@@ -39,7 +39,7 @@
 
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::TimerConfig;
 
@@ -86,13 +86,13 @@ pub enum Action {
     ReleaseRequest,
 }
 
-pub type Actions = SmallVec<[Action; 6]>;
+pub type Actions = SmallVec<Action, 6>;
 
 impl NonInviteClient {
     /// Sends the request. Timer E does not run over a reliable transport.
     pub fn start(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         let mut actions: Actions =
-            smallvec![Action::SendRequest, Action::Start(Timer::F, timers.f)];
+            SmallVec::from([Action::SendRequest, Action::Start(Timer::F, timers.f)]);
         if reliable {
             actions.push(Action::ReleaseRequest);
         } else {
@@ -106,28 +106,31 @@ impl NonInviteClient {
     pub fn step(self, input: Input, timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         use Action as Do;
         use NonInviteClient as S;
-        let stay: (Self, Actions) = (self, smallvec![]);
+        let stay: (Self, Actions) = (self, SmallVec::new());
         match (self, input) {
             (S::Trying { interval }, Input::Timer(Timer::E)) => {
                 let interval = (interval * 2).min(timers.t2);
-                (S::Trying { interval }, smallvec![Do::SendRequest, Do::Start(Timer::E, interval)])
+                (
+                    S::Trying { interval },
+                    SmallVec::from([Do::SendRequest, Do::Start(Timer::E, interval)]),
+                )
             }
             (S::Proceeding, Input::Timer(Timer::E)) => {
-                (S::Proceeding, smallvec![Do::SendRequest, Do::Start(Timer::E, timers.t2)])
+                (S::Proceeding, SmallVec::from([Do::SendRequest, Do::Start(Timer::E, timers.t2)]))
             }
             (S::Trying { .. } | S::Proceeding, Input::Timer(Timer::F)) => {
-                (S::Terminated, smallvec![Do::InformTimeout])
+                (S::Terminated, SmallVec::from([Do::InformTimeout]))
             }
             (S::Trying { .. } | S::Proceeding, Input::TransportError) => {
-                (S::Terminated, smallvec![Do::InformTransportError])
+                (S::Terminated, SmallVec::from([Do::InformTransportError]))
             }
             (S::Trying { .. } | S::Proceeding, Input::Provisional) => {
-                (S::Proceeding, smallvec![Do::Deliver])
+                (S::Proceeding, SmallVec::from([Do::Deliver]))
             }
             (S::Trying { .. } | S::Proceeding, Input::Final) => Self::complete(timers, reliable),
             (S::Trying { .. } | S::Proceeding, Input::Timer(Timer::K)) => stay,
 
-            (S::Completed, Input::Timer(Timer::K)) => (S::Terminated, smallvec![]),
+            (S::Completed, Input::Timer(Timer::K)) => (S::Terminated, SmallVec::new()),
             (
                 S::Completed,
                 Input::Provisional
@@ -145,7 +148,7 @@ impl NonInviteClient {
 
     /// Timer K is zero over a reliable transport, so state Completed is skipped.
     fn complete(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
-        let mut actions: Actions = smallvec![Action::Stop(Timer::E), Action::Stop(Timer::F)];
+        let mut actions: Actions = SmallVec::from([Action::Stop(Timer::E), Action::Stop(Timer::F)]);
         let next = if reliable {
             NonInviteClient::Terminated
         } else {

@@ -38,7 +38,7 @@
 
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::TimerConfig;
 
@@ -91,15 +91,15 @@ pub enum Action {
     Stop(Timer),
 }
 
-pub type Actions = SmallVec<[Action; 6]>;
+pub type Actions = SmallVec<Action, 6>;
 
 impl NonInviteServer {
     /// The request has arrived and goes to the TU.
     pub fn start(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
-        let actions = smallvec![
+        let actions = SmallVec::from([
             Action::Start(Timer::Trying100, timers.non_invite_trying()),
             Action::Start(Timer::Expire, timers.f),
-        ];
+        ]);
         (NonInviteServer::Trying { early: !reliable }, actions)
     }
 
@@ -113,31 +113,33 @@ impl NonInviteServer {
     pub fn step(self, input: Input, timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
         use Action as Do;
         use NonInviteServer as S;
-        let stay: (Self, Actions) = (self, smallvec![]);
+        let stay: (Self, Actions) = (self, SmallVec::new());
         match (self, input) {
             (S::Trying { .. }, Input::Request) => stay,
             // Too early for the TU's 100: `Trying100` sends it later.
             (S::Trying { early: true }, Input::Trying) => stay,
             (S::Trying { early: false }, Input::Trying) => {
-                (S::Proceeding, smallvec![Do::Stop(Timer::Trying100), Do::SendResponse])
+                (S::Proceeding, SmallVec::from([Do::Stop(Timer::Trying100), Do::SendResponse]))
             }
             (S::Trying { .. }, Input::Timer(Timer::Trying100)) => {
-                (S::Proceeding, smallvec![Do::SendTrying])
+                (S::Proceeding, SmallVec::from([Do::SendTrying]))
             }
-            (S::Proceeding, Input::Request) => (S::Proceeding, smallvec![Do::ResendResponse]),
-            (S::Proceeding, Input::Trying) => (S::Proceeding, smallvec![Do::SendResponse]),
+            (S::Proceeding, Input::Request) => {
+                (S::Proceeding, SmallVec::from([Do::ResendResponse]))
+            }
+            (S::Proceeding, Input::Trying) => (S::Proceeding, SmallVec::from([Do::SendResponse])),
             (S::Trying { .. } | S::Proceeding, Input::Final) => Self::complete(timers, reliable),
             (S::Trying { .. } | S::Proceeding, Input::Timer(Timer::Expire)) => {
-                (S::Terminated, smallvec![Do::InformTimeout])
+                (S::Terminated, SmallVec::from([Do::InformTimeout]))
             }
             (S::Trying { .. }, Input::TransportError | Input::Timer(Timer::J)) => stay,
             (S::Proceeding | S::Completed, Input::TransportError) => {
-                (self, smallvec![Do::InformTransportError])
+                (self, SmallVec::from([Do::InformTransportError]))
             }
             (S::Proceeding, Input::Timer(Timer::J | Timer::Trying100)) => stay,
 
-            (S::Completed, Input::Request) => (S::Completed, smallvec![Do::ResendResponse]),
-            (S::Completed, Input::Timer(Timer::J)) => (S::Terminated, smallvec![]),
+            (S::Completed, Input::Request) => (S::Completed, SmallVec::from([Do::ResendResponse])),
+            (S::Completed, Input::Timer(Timer::J)) => (S::Terminated, SmallVec::new()),
             (
                 S::Completed,
                 Input::Trying | Input::Final | Input::Timer(Timer::Trying100 | Timer::Expire),
@@ -158,11 +160,11 @@ impl NonInviteServer {
     /// a response that could not be sent on the old connection can use a new one (RFC 3261
     /// §18.2.2).
     fn complete(timers: &TimerConfig, reliable: bool) -> (Self, Actions) {
-        let mut actions: Actions = smallvec![
+        let mut actions: Actions = SmallVec::from([
             Action::Stop(Timer::Trying100),
             Action::Stop(Timer::Expire),
             Action::SendResponse,
-        ];
+        ]);
         let j = if reliable { timers.t1 * 2 } else { timers.j };
         actions.push(Action::Start(Timer::J, j));
         (NonInviteServer::Completed, actions)

@@ -105,7 +105,7 @@ impl Encoder {
     }
 
     pub(super) fn encode(&mut self, samples: &[i16], payload: &mut Vec<u8>) {
-        let frames: SmallVec<[Frame; 2]> = self.frames(samples).collect();
+        let frames: SmallVec<Frame, 2> = self.frames(samples).collect();
         pack(self.format, &frames, payload);
     }
 

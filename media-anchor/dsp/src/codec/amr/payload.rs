@@ -72,8 +72,8 @@ pub(super) struct Entry {
 pub(super) fn contents(
     format: AmrFormat,
     payload: &[u8],
-) -> Result<SmallVec<[Entry; 4]>, PayloadError> {
-    let mut entries = SmallVec::<[Entry; 4]>::new();
+) -> Result<SmallVec<Entry, 4>, PayloadError> {
+    let mut entries = SmallVec::<Entry, 4>::new();
     let mut at = room(format, 4);
     let mut has_more = true;
     while has_more {
@@ -95,7 +95,7 @@ pub(super) fn contents(
 pub(super) fn unpack(
     format: AmrFormat,
     payload: &[u8],
-) -> Result<SmallVec<[Frame; 2]>, PayloadError> {
+) -> Result<SmallVec<Frame, 2>, PayloadError> {
     let entries = contents(format, payload)?;
     let mut at = room(format, 4) + entries.len() * room(format, 6);
     let mut frames = SmallVec::new();

@@ -95,7 +95,7 @@ impl Callee {
         let (mut payload, mut heard) = (Vec::new(), Vec::new());
         let mut encoder = Encoder::new(AudioCodec::Pcmu, Rate::Narrow);
         let mut decoder = Decoder::new(AudioCodec::Pcmu, Rate::Narrow);
-        for frame in self.samples.chunks_exact(160) {
+        for frame in self.samples.as_chunks::<160>().0 {
             payload.clear();
             encoder.encode(frame, &mut payload);
             decoder.decode(&payload, &mut heard).unwrap();

@@ -27,7 +27,7 @@ pub(crate) struct Budget(Arc<AtomicUsize>);
 impl Budget {
     fn take(&self, bytes: usize) -> bool {
         let add = |used: usize| Some(used + bytes).filter(|sum| *sum <= NODE_BYTES_MAX);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     fn give_back(&self, bytes: usize) {

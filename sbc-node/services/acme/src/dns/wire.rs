@@ -45,7 +45,7 @@ pub(super) async fn update(
     (name, value): (&Name, &str),
     change: Change,
 ) -> io::Result<()> {
-    let data = RData::TXT(TXT::new(vec![value.to_owned()]));
+    let data = RData::TXT(TXT::try_new([value.as_bytes()].into_iter()).map_err(io::Error::other)?);
     let records = Record::from_rdata(name.clone(), TTL_S, data).into();
     let mut request = match change {
         Change::Present => update_message::append(records, zone.clone(), false, false),

@@ -21,6 +21,6 @@ where
     let requests = requests(handle.clone());
     tokio::select! {
         result = requests => result.map_err(io::Error::other),
-        () = connection => Err(io::ErrorKind::BrokenPipe.into()),
+        _ = connection => Err(io::ErrorKind::BrokenPipe.into()),
     }
 }

@@ -12,11 +12,10 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use nix::errno::Errno;
 use rtnetlink::packet_route::route::{RouteScope, RouteType};
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RulePortRange};
+use rtnetlink::packet_route::rule::RulePortRange;
 use rtnetlink::packet_route::{AddressFamily, IpProtocol};
-use rtnetlink::{Error, Handle, RouteMessageBuilder};
+use rtnetlink::{Error, Handle, RouteMessageBuilder, RuleMessageBuilder};
 
 use super::with_netlink;
 
@@ -34,26 +33,21 @@ pub(crate) async fn admit_probes(probed: SocketAddr) -> io::Result<()> {
 async fn add(netlink: Handle, probed: SocketAddr) -> Result<(), Error> {
     let (family, bits) =
         if probed.is_ipv4() { (AddressFamily::Inet, 32) } else { (AddressFamily::Inet6, 128) };
-    let route = RouteMessageBuilder::<IpAddr>::new().kind(RouteType::Local).scope(RouteScope::Host);
+    let route =
+        RouteMessageBuilder::<IpAddr>::new_static().kind(RouteType::Local).scope(RouteScope::Host);
     let mut route = route.output_interface(LOOPBACK).table_id(TABLE).build();
     route.header.address_family = family;
-    netlink.route().add(route).replace().execute().await?;
+    netlink.route().replace(route).execute().await?;
 
-    let mut rule =
-        netlink.rule().add().table_id(TABLE).priority(PRIORITY).action(RuleAction::ToTable);
-    let message = rule.message_mut();
-    message.header.family = family;
-    message.header.dst_len = bits;
-    message.attributes.extend([
-        RuleAttribute::Destination(probed.ip()),
-        RuleAttribute::IpProtocol(IpProtocol::Tcp),
-        RuleAttribute::DestinationPortRange(RulePortRange {
-            start: probed.port(),
-            end: probed.port(),
-        }),
-    ]);
-    match rule.execute().await {
-        Err(Error::NetlinkError(error)) if Errno::from_raw(-error.raw_code()) == Errno::EEXIST => {
+    let rule = RuleMessageBuilder::<IpAddr>::new()
+        .table_id(TABLE)
+        .priority(PRIORITY)
+        .destination_prefix(probed.ip(), bits)
+        .ip_protocol(IpProtocol::Tcp)
+        .destination_port_range(RulePortRange::new(probed.port(), probed.port()))
+        .build();
+    match netlink.rule().add(rule).execute().await {
+        Err(Error::NetlinkError(error)) if error.to_io().kind() == io::ErrorKind::AlreadyExists => {
             Ok(())
         }
         result => result,

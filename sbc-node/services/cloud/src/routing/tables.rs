@@ -4,14 +4,15 @@
 //! know its route before it gets the address.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use rtnetlink::Handle;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
 };
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
-use rtnetlink::{Handle, IpVersion, RouteMessageBuilder};
 use sbc_base::cidr::Cidr;
 
 use super::with_netlink;
@@ -60,12 +61,9 @@ impl Tables {
     }
 
     async fn dump(netlink: Handle, any: IpAddr) -> Result<Tables, rtnetlink::Error> {
-        let (version, query) = match any {
-            IpAddr::V4(_) => (IpVersion::V4, RouteMessageBuilder::<Ipv4Addr>::new().build()),
-            IpAddr::V6(_) => (IpVersion::V6, RouteMessageBuilder::<Ipv6Addr>::new().build()),
-        };
-        let rules = netlink.rule().get(version).execute().try_collect().await?;
-        let routes = netlink.route().get(query).execute().take(ROUTES_MAX);
+        let family = if any.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let rules = netlink.rule().dump().match_family(family).execute().try_collect().await?;
+        let routes = netlink.route().dump().match_family(family).execute().take(ROUTES_MAX);
         let routes = routes.map_ok(move |message| route(&message, any)).try_collect().await?;
         Ok(Tables { rules, routes })
     }
@@ -75,7 +73,7 @@ impl Tables {
         for rule in self.rules.iter().filter(|rule| selects(rule, from, to)) {
             let egress = match rule.header.action {
                 RuleAction::ToTable => self.look_up(rule, to),
-                RuleAction::Blackhole | RuleAction::Unreachable | RuleAction::Prohibit => {
+                RuleAction::BlackHole | RuleAction::Unreachable | RuleAction::Prohibit => {
                     Some(Egress::Unreachable)
                 }
                 RuleAction::Goto => Some(Egress::Unknown),
@@ -118,11 +116,11 @@ fn selects(rule: &RuleMessage, from: IpAddr, to: IpAddr) -> bool {
     let is_met = |attribute: &RuleAttribute| match attribute {
         RuleAttribute::Source(net) => Cidr::new(*net, rule.header.src_len).contains(from),
         RuleAttribute::Destination(net) => Cidr::new(*net, rule.header.dst_len).contains(to),
-        RuleAttribute::Iifname(device) => device == "lo",
+        RuleAttribute::IifName(device) => device == "lo",
         RuleAttribute::FwMark(mark) => *mark == 0,
         // These select only some packets of a call, or none.
-        RuleAttribute::Oifname(_)
-        | RuleAttribute::L3MDev(_)
+        RuleAttribute::OifName(_)
+        | RuleAttribute::L3MDev
         | RuleAttribute::TunId(_)
         | RuleAttribute::UidRange(_)
         | RuleAttribute::IpProtocol(_)

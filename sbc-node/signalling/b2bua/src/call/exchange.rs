@@ -102,7 +102,7 @@ pub(crate) enum RefreshWrite {
 /// The exchanges of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
-    open: SmallVec<[Box<Exchange>; 1]>,
+    open: SmallVec<Box<Exchange>, 1>,
     next: u16,
     /// A call has one open offer at most.
     pub(crate) held: Option<Box<HeldChange>>,
@@ -156,7 +156,7 @@ impl Exchanges {
         Some(self.open.swap_remove(at))
     }
 
-    pub(crate) fn take_all(&mut self) -> SmallVec<[Box<Exchange>; 1]> {
+    pub(crate) fn take_all(&mut self) -> SmallVec<Box<Exchange>, 1> {
         std::mem::take(&mut self.open)
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct Facts {
     /// The last time at which the former node served the call. `None` once the call counts as still up.
     unheard_since_ms: Option<u64>,
     dialled: Box<str>,
-    attempts: SmallVec<[CdrAttempt; 1]>,
+    attempts: SmallVec<CdrAttempt, 1>,
     /// The call has come to a ring group, so its attempts name their members.
     has_members: bool,
     /// Leg B of the last target that was tried and did not answer.

@@ -50,7 +50,7 @@ impl Round {
 #[derive(Debug)]
 pub(crate) struct Renegotiation {
     /// The streams before it, which are restored if it is refused.
-    pub(crate) streams: SmallVec<[StreamState; 1]>,
+    pub(crate) streams: SmallVec<StreamState, 1>,
     /// `None` while a re-INVITE without SDP waits for the offer.
     pub(crate) offer: Option<Box<Offer>>,
 }
@@ -165,7 +165,7 @@ pub(crate) struct StreamSide {
     /// The SRTP keys of the last DTLS handshake with the endpoint.
     pub(crate) agreed: Option<Box<SrtpKeys>>,
     /// The fingerprints of the endpoint's certificate, to which `agreed` belongs.
-    pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
+    pub(crate) certificate: SmallVec<Fingerprint, 1>,
     /// The relay has a protection for the side other than the default.
     pub(crate) is_protected: bool,
     /// The relay can ask the endpoint for a key frame by RTCP.
@@ -189,7 +189,7 @@ impl StreamSide {
 
     /// Stores the fingerprints of the endpoint's certificate. If the certificate has changed, the
     /// SRTP keys of the old handshake are discarded: the endpoint needs a new handshake.
-    pub(crate) fn know(&mut self, certificate: &SmallVec<[Fingerprint; 1]>) {
+    pub(crate) fn know(&mut self, certificate: &SmallVec<Fingerprint, 1>) {
         if certificate.is_empty() {
             return;
         }
@@ -206,7 +206,7 @@ impl StreamSide {
 pub(crate) struct Offer {
     /// The side that made it.
     pub(crate) from: Side,
-    pub(crate) lines: SmallVec<[Offered; 1]>,
+    pub(crate) lines: SmallVec<Offered, 1>,
     /// The offer begins a session of plain RTP with DTMF at 8 kHz, and its maker gets the answer.
     pub(crate) is_plain: bool,
     /// We have added declined streams for the reader, which the maker of the offer does not know.

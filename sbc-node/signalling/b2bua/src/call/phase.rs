@@ -192,7 +192,7 @@ pub(crate) struct Established {
     pub(crate) duration: Option<TimerKey>,
     /// A hang-up by the SBC, deferred until a majority of the cluster confirms this node again.
     pub(crate) put_off: Option<Box<PutOff>>,
-    pub(crate) refers: SmallVec<[RelayedRefer; 0]>,
+    pub(crate) refers: SmallVec<RelayedRefer, 0>,
     /// A REFER that we are carrying out.
     pub(crate) transfer: Option<Box<Transfer>>,
     pub(crate) joining: Option<Box<Joining>>,

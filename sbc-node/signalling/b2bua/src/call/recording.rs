@@ -156,7 +156,7 @@ pub(crate) struct Recorder {
     /// The index that selects the recorder's two copy streams in the relay.
     pub(crate) copy_slot: u8,
     /// The peers that have failed in this round.
-    pub(crate) tried: SmallVec<[(TrunkId, usize); 2]>,
+    pub(crate) tried: SmallVec<(TrunkId, usize), 2>,
     /// Further addresses of the peer that was tried last, the best last.
     pub(crate) addresses: Vec<(Hop, Target)>,
     /// One of the failures of this round may be temporary, so another round follows.

@@ -75,8 +75,8 @@ pub(crate) struct CallAccount<'a> {
     pub(crate) a: &'a Leg,
     pub(crate) facts: &'a mut Facts,
     pub(crate) vars: &'a mut Vars,
-    pub(crate) permits: &'a mut SmallVec<[Permit; 2]>,
-    pub(crate) fraud_entries: &'a mut SmallVec<[FraudEntry; 1]>,
+    pub(crate) permits: &'a mut SmallVec<Permit, 2>,
+    pub(crate) fraud_entries: &'a mut SmallVec<FraudEntry, 1>,
 }
 
 /// The redirections of a call.
@@ -91,7 +91,7 @@ pub(crate) struct Redirections {
     /// The URIs that the call has been sent to, so that none is tried twice (RFC 3261 §8.1.3.4).
     pub(crate) seen: Vec<Box<str>>,
     /// The parties that diverted the call to its current target, the latest last.
-    pub(crate) diverted: SmallVec<[Diverted; 1]>,
+    pub(crate) diverted: SmallVec<Diverted, 1>,
     /// The domain of a phone that has redirected a call of its core registrar.
     pub(crate) passed: Option<Box<str>>,
     /// The party that sent the call to its current target.
@@ -180,7 +180,7 @@ pub(crate) struct Contact {
     pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Owner>,
     /// The parties that have diverted the call, including this redirection.
-    pub(crate) diverted: SmallVec<[Diverted; 1]>,
+    pub(crate) diverted: SmallVec<Diverted, 1>,
 }
 
 impl Contact {
@@ -209,7 +209,7 @@ pub(crate) struct Rest {
     pub(crate) invite: Message,
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,
-    pub(crate) diverted: SmallVec<[Diverted; 1]>,
+    pub(crate) diverted: SmallVec<Diverted, 1>,
     pub(crate) forwarder: Option<Owner>,
     pub(crate) rerouted_to: Option<Box<str>>,
     pub(crate) billing: Billing,

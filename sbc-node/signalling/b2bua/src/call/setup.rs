@@ -82,17 +82,17 @@ pub(crate) struct Trying {
     /// Contacts of registered users that are left to try, the best last, and their targets.
     pub(crate) contacts: Vec<(usize, LocatedContact)>,
     /// The permit of each target under the limits of its trunk.
-    pub(crate) permits: SmallVec<[(usize, Permit); 1]>,
+    pub(crate) permits: SmallVec<(usize, Permit), 1>,
     /// Boxed, because attempts are taken out and put back while they run.
-    pub(crate) attempts: SmallVec<[Box<Attempt>; 1]>,
+    pub(crate) attempts: SmallVec<Box<Attempt>, 1>,
     /// One of the failures so far allows the plan's next target to be tried.
     pub(crate) over: bool,
     /// The registered users whose phones are tried.
-    pub(crate) users: SmallVec<[CalledUser; 1]>,
+    pub(crate) users: SmallVec<CalledUser, 1>,
     /// The ring timeout of the user's phones, if the user has set one.
     pub(crate) ring: Option<Duration>,
     /// The reasons why the user's phones did not take the call, each once.
-    pub(crate) unreached: SmallVec<[Unreached; 3]>,
+    pub(crate) unreached: SmallVec<Unreached, 3>,
     /// The push tokens of the phones that were woken. A call wakes each phone once.
     pub(crate) woken: Vec<Box<str>>,
     /// A phone is being woken, and the caller has yet to get our own 180.
@@ -154,13 +154,13 @@ pub(crate) struct Attempt {
     /// Index of its target in the plan.
     pub(crate) hop: usize,
     /// Resolved addresses of this contact or peer that are left to try.
-    pub(crate) addresses: SmallVec<[Target; 2]>,
+    pub(crate) addresses: SmallVec<Target, 2>,
     /// The contact being tried.
     pub(crate) contact: Option<LocatedContact>,
     /// The dialog as our INVITE begins it, without a remote tag.
     pub(crate) leg: Option<Box<Leg>>,
     pub(crate) client: Option<ClientId>,
-    pub(crate) forks: SmallVec<[Fork; 1]>,
+    pub(crate) forks: SmallVec<Fork, 1>,
     /// The time at which our INVITE left; kept until the first response above 100.
     pub(crate) began: Option<Instant>,
     /// A provisional response came.

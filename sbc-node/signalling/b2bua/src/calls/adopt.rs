@@ -102,7 +102,7 @@ impl CallTable {
             let dialled = found.received.request_uri().ok()?.user().unwrap_or("");
             let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
             let query = RouteQuery { emergency, ..query };
-            let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
+            let tried: SmallVec<&str, 4> = early.failed.iter().map(|f| &*f.trunk).collect();
             let target = &found.targets.first()?.leg.trunk;
             let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
             // An earlier release does not say which of several trunks of phones has the forwarder's routes.

@@ -41,13 +41,13 @@ pub(super) struct Call {
     owed_prack: Option<OwedPrack>,
     /// Tags by which A knows early dialogs other than the one that the 2xx confirms. They stay in
     /// the table as long as the call, because requests of A may cross the 2xx.
-    early_tags: SmallVec<[Arc<str>; 0]>,
+    early_tags: SmallVec<Arc<str>, 0>,
     /// The identity that each side has announced.
     identities: [ConnectedIdentity; 2],
-    permits: SmallVec<[Permit; 2]>,
+    permits: SmallVec<Permit, 2>,
     /// The entries in the fraud profiles: one for the caller, and one for the user that forwards
     /// the call.
-    fraud_entries: SmallVec<[FraudEntry; 1]>,
+    fraud_entries: SmallVec<FraudEntry, 1>,
     pub(super) facts: Box<Facts>,
     pub(super) silence: Option<Box<Silence>>,
     pub(super) media_wait: Option<Box<MediaWait>>,
@@ -246,7 +246,7 @@ impl Call {
     }
 
     /// Continues the entries in the fraud profiles of a leg that a transfer has brought to `side`.
-    pub(super) fn keep_fraud_entries(&mut self, side: Side, entries: SmallVec<[FraudEntry; 1]>) {
+    pub(super) fn keep_fraud_entries(&mut self, side: Side, entries: SmallVec<FraudEntry, 1>) {
         self.fraud_entries.extend(entries.into_iter().map(|entry| FraudEntry { side, ..entry }));
     }
 
@@ -255,8 +255,8 @@ impl Call {
         &mut self,
         cx: &Cx<'_>,
         side: Side,
-    ) -> SmallVec<[FraudEntry; 1]> {
-        let (mut entries, others): (SmallVec<[FraudEntry; 1]>, _) =
+    ) -> SmallVec<FraudEntry, 1> {
+        let (mut entries, others): (SmallVec<FraudEntry, 1>, _) =
             self.fraud_entries.drain(..).partition(|entry| entry.side == side);
         self.fraud_entries = others;
         let until_ms = self.facts.billed_until_ms(cx.unix_ms());

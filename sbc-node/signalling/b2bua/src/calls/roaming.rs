@@ -26,7 +26,7 @@ impl CallTable {
     pub fn phones_moved(&mut self, cx: &mut Cx<'_>, moves: &[PhoneMove]) {
         let config = cx.env.config.clone();
         let Some(registrar) = &config.registrar else { return };
-        let mut by_user: HashMap<&str, SmallVec<[&PhoneMove; 1]>> = HashMap::new();
+        let mut by_user: HashMap<&str, SmallVec<&PhoneMove, 1>> = HashMap::new();
         for moved in moves {
             by_user.entry(&moved.aor).or_default().push(moved);
             // A caller that has authenticated is known by the first of its addresses.

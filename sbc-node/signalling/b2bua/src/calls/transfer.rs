@@ -47,7 +47,7 @@ pub(super) struct Moving {
     pub(super) ours: Option<Bytes>,
     pub(super) identity: ConnectedIdentity,
     pub(super) streams: Vec<ReplicatedStreamSide>,
-    pub(super) fraud_entries: SmallVec<[FraudEntry; 1]>,
+    pub(super) fraud_entries: SmallVec<FraudEntry, 1>,
     /// The cluster has a record of the leg.
     pub(super) is_committed: bool,
 }

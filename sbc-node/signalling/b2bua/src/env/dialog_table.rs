@@ -22,7 +22,7 @@ pub struct DialogTable {
     /// Our BYEs that a recorder may challenge. Each has a client transaction, which bounds them.
     recorder_byes: HashMap<RecorderId, Box<RecorderBye>>,
     /// Calls with a leg on a peer's connection.
-    conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
+    conns: HashMap<ConnId, SmallVec<CallKey, 1>>,
     /// Retransmissions and the last responses of a dialog come after its end, so the tracer takes
     /// these over after each input.
     ended_tags: Vec<(Arc<str>, DialogRef)>,
@@ -93,7 +93,7 @@ impl DialogTable {
         self.recorder_byes.remove(&id)
     }
 
-    pub(crate) fn calls_by(&self, conn: ConnId) -> SmallVec<[CallKey; 1]> {
+    pub(crate) fn calls_by(&self, conn: ConnId) -> SmallVec<CallKey, 1> {
         self.conns.get(&conn).cloned().unwrap_or_default()
     }
 

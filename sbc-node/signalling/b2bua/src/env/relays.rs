@@ -36,7 +36,7 @@ pub(crate) struct Relay {
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,
     pub(crate) hop: usize,
-    pub(crate) addresses: SmallVec<[Target; 2]>,
+    pub(crate) addresses: SmallVec<Target, 2>,
     /// Contacts of the registered user that are left to try, the best last, with their targets, and the
     /// one in use.
     pub(crate) contacts: Vec<(usize, LocatedContact)>,
@@ -101,8 +101,8 @@ pub(crate) struct Subscription {
     /// CSeq of the REFER on A and on B; `None` for a SUBSCRIBE.
     pub(crate) refer: Option<(u32, u32)>,
     /// Further subscriptions whose dialogs on B share our tag.
-    pub(crate) forks: SmallVec<[u32; 0]>,
-    pub(crate) exchanges: SmallVec<[SubscriptionRequest; 1]>,
+    pub(crate) forks: SmallVec<u32, 0>,
+    pub(crate) exchanges: SmallVec<SubscriptionRequest, 1>,
     pub(crate) next_exchange: u16,
     pub(crate) timer: Option<TimerKey>,
     /// The time at which it expires unless renewed, and the time at which a request was last passed

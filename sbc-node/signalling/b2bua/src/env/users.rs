@@ -64,7 +64,7 @@ impl Users {
 }
 
 /// Calls of users, with the address of record of each.
-pub(crate) type UserCalls = SmallVec<[(Arc<str>, UserCall); 2]>;
+pub(crate) type UserCalls = SmallVec<(Arc<str>, UserCall), 2>;
 
 /// The state of a call as last reported to the shards of its parties.
 #[derive(Debug, Default)]
@@ -72,6 +72,6 @@ pub struct BlfState {
     /// A fingerprint of everything that BLF shows. Most messages of a call do not change it.
     pub(crate) mark: u64,
     /// The addresses of record that were called, by the Call-ID of the leg.
-    pub(crate) called: SmallVec<[(Arc<str>, Arc<str>); 1]>,
+    pub(crate) called: SmallVec<(Arc<str>, Arc<str>), 1>,
     pub(crate) reported: UserCalls,
 }

@@ -113,7 +113,7 @@ impl Originator {
         method: &Method,
     ) -> Result<(), Refuse> {
         let (trunk, user) = match self.owner().client() {
-            Some(client) => (&client.trunk, Some(&client.user).filter(|_| client.is_present)),
+            Some(client) => (&client.trunk, client.is_present.then_some(&client.user)),
             None => (self.trunk(), self.user()),
         };
         let (Some(config), Some(user)) = (&cx.env.config.registrar, user) else { return Ok(()) };

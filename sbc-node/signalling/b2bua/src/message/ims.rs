@@ -134,7 +134,7 @@ pub(crate) fn mark_targets(plan: &mut Plan, caller: Option<&Arc<ImsCaller>>) -> 
     }
     let had_targets = !plan.targets.is_empty();
     let mut is_marked = false;
-    plan.targets.retain(|hop| {
+    plan.targets.retain_mut(|hop| {
         let Some(core) = hop.trunk.config.core.as_ref().filter(|core| core.ims.is_some()) else {
             return true;
         };

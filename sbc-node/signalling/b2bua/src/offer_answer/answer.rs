@@ -178,7 +178,7 @@ impl Media {
             && offer.as_ref().is_some_and(|offer| offer.is_plain)
             && sdp.media().iter().all(is_plain);
         let mut rewrite = Rewrite::default();
-        let mut by_checks = SmallVec::<[bool; 8]>::new();
+        let mut by_checks = SmallVec::<bool, 8>::new();
         if !is_plain {
             for answered in answered_security(cx, sdp, p, offer.as_deref())? {
                 rewrite.securities.push(answered.security);
@@ -193,10 +193,10 @@ impl Media {
             transcode::may_transcode(p.writer, p.reader) || self.is_transcoded() || is_outdated;
         let has_guessed = is_outdated || offer.as_ref().is_some_and(|offer| offer.is_guess);
         self.answer_formats(sdp, p, &rewrite, is_plain, transcodes);
-        let mut endpoints = SmallVec::<[Endpoints; 1]>::new();
+        let mut endpoints = SmallVec::<Endpoints, 1>::new();
         // A stream with the transport of a BUNDLE group ends only after another one has taken that over.
         let transports = [&p.writer, &p.reader].map(|leg| bundle::transport_of(leg));
-        let mut ended_transports = SmallVec::<[usize; 2]>::new();
+        let mut ended_transports = SmallVec::<usize, 2>::new();
         for (index, stream) in sdp.streams().enumerate() {
             let line = offer.as_mut().and_then(|offer| offer.lines.get_mut(index));
             let mut anchor = StreamAnchor::Off;

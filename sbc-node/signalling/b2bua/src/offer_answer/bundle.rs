@@ -50,7 +50,7 @@ pub(super) fn terms(leg: &LegSdp<'_>, index: usize) -> Option<Box<Bundle>> {
         return None;
     }
     let (ours, theirs) = leg.stream(index)?;
-    let mut ssrcs: SmallVec<_> = theirs.ssrcs().collect();
+    let mut ssrcs: SmallVec<_, _> = theirs.ssrcs().collect();
     ssrcs.dedup();
     ssrcs.truncate(SSRCS_MAX);
     let ids = [leg.ours()?.mid_extension(ours), leg.theirs()?.mid_extension(theirs)];
@@ -92,7 +92,7 @@ impl Media {
 
 /// The ports and the protection of our next SDP on a leg, with its group.
 pub(crate) struct Layout<'l> {
-    anchors: SmallVec<[StreamAnchor; 2]>,
+    anchors: SmallVec<StreamAnchor, 2>,
     securities: Securities,
     group: Group,
     /// The group in the SDP before we rewrite it.
@@ -199,7 +199,7 @@ impl<'l> Layout<'l> {
             self.group =
                 streams.iter().copied().filter(|index| former.has_placeholder(*index)).collect();
             self.group.extend(established.iter().copied().filter(|index| streams.contains(index)));
-            self.group.extend_from_slice(&new);
+            self.group.extend_from_slice_copy(&new);
         }
         let agreed_id = established.first().and_then(|index| former.local(*index)?.mid_extension);
         let id = agreed_id.or_else(|| sdp.free_extension_id());

@@ -16,7 +16,7 @@ use crate::media::{Remote, Side};
 use crate::sdp::{Sdp, StreamAnchor};
 
 /// The endpoint of each stream, as an SDP names it.
-pub(super) type Endpoints = SmallVec<[StreamAnchor; 2]>;
+pub(super) type Endpoints = SmallVec<StreamAnchor, 2>;
 
 /// The reason why the peers of two legs can reach each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

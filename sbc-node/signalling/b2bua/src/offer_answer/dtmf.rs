@@ -68,7 +68,7 @@ fn complete(media: &mut Media<'_>, by_codec: bool) {
     if events.is_empty() {
         return;
     }
-    let mut wanted: SmallVec<[u32; 2]> = SmallVec::from_slice(&[USUAL_HZ]);
+    let mut wanted: SmallVec<u32, 2> = SmallVec::from([USUAL_HZ]);
     if by_codec {
         wanted.extend(media.codecs().iter().filter(|c| !c.is_auxiliary()).map(|c| c.clock_hz));
     }

@@ -14,7 +14,7 @@ use media_crypto::sdes::Crypto;
 use media_crypto::{MasterKey, Role, Suite};
 use media_types::{Feedback, Keys, Protection, SrtpKeys};
 use rand::Rng;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::demand::{answers_with_key, demanded, to_offer};
 use super::passing::{Refusal, Securities};
@@ -396,7 +396,7 @@ pub(crate) fn offered_by_us(
             Security {
                 protocol: protocol("UDP/TLS/RTP/SAVPF"),
                 scheme: Scheme::Dtls,
-                fingerprints: smallvec![fingerprint],
+                fingerprints: SmallVec::from([fingerprint]),
                 setup: Some(Setup::ActPass),
                 ice: Some(credentials(cx)),
                 lite,
@@ -514,7 +514,7 @@ pub(crate) fn answered_by_us(
             Some(Setup::ActPass) | None => before.role.unwrap_or(Role::Server),
         };
         return Ok(Security {
-            fingerprints: smallvec![fingerprint],
+            fingerprints: SmallVec::from([fingerprint]),
             setup: Some(Setup::As(role)),
             rtcp_mux: asked.rtcp_mux,
             mid: asked.mid.clone(),
@@ -541,7 +541,7 @@ pub(crate) fn answered_by_us(
     };
     let key = Crypto { has_plain_rtcp: theirs.has_plain_rtcp, ..key };
     let rtcp_mux = base.ice.is_some() && asked.rtcp_mux;
-    Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
+    Ok(Security { keys: SmallVec::from([key]), rtcp_mux, ..base })
 }
 
 /// Turns `sdp`, our last SDP on the first of `legs`, into an answer to the peer's last SDP. Ours may
@@ -670,7 +670,7 @@ fn role(ours: &Security, theirs: Option<&Security>) -> Role {
 /// decides. If several lines have it, the one without an MKI is meant for us, because we offer
 /// none.
 pub(super) fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
-    let mut pairs = SmallVec::<[(&Crypto, &Crypto); 4]>::new();
+    let mut pairs = SmallVec::<(&Crypto, &Crypto), 4>::new();
     for their in &theirs.keys {
         let same_suite = ours.keys.iter().filter(|our| our.key.suite() == their.key.suite());
         pairs.extend(same_suite.map(|our| (our, their)));

@@ -78,10 +78,10 @@ impl Agreed<'_> {
 }
 
 /// The agreed codecs in the order of the answer, which is the SDP with fewer of them.
-fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
+fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<Agreed<'m>, 4> {
     let ours = ours.media_codecs();
     let theirs = theirs.media_codecs();
-    let mut agreed: SmallVec<[(usize, Agreed<'m>); 4]> = SmallVec::new();
+    let mut agreed: SmallVec<(usize, Agreed<'m>), 4> = SmallVec::new();
     for (our_rank, codec) in ours.iter().enumerate() {
         // A codec may be listed several times, with different parameters.
         let same = theirs.iter().enumerate().filter(|(_, their)| their.is_same(codec));
@@ -96,7 +96,7 @@ fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
 
 /// The codecs that a leg's peer may send at any time (RFC 3264 §6.1), under our payload types, the
 /// preferred one first.
-pub(crate) fn arriving<'m>(stream: Stream<'m, '_>) -> SmallVec<[Codec<'m>; 4]> {
+pub(crate) fn arriving<'m>(stream: Stream<'m, '_>) -> SmallVec<Codec<'m>, 4> {
     agreed(stream).iter().map(|agreed| agreed.ours).collect()
 }
 
@@ -148,7 +148,7 @@ pub(super) fn is_convertible(a: Stream<'_, '_>, b: Stream<'_, '_>) -> bool {
 }
 
 /// The codecs of a leg's stream that the SBC can transcode, the one in use first.
-pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<[AudioCodec; 4]> {
+pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<AudioCodec, 4> {
     agreed(stream).iter().filter_map(Agreed::audio_codec).collect()
 }
 
@@ -157,7 +157,7 @@ pub(super) fn endpoint(leg: &LegSdp<'_>, index: usize) -> Option<Processing> {
     let stream = leg.stream(index)?;
     let (ours, theirs) = stream;
     let agreed = agreed(stream);
-    let mut formats: SmallVec<[AudioFormat; 2]> = SmallVec::new();
+    let mut formats: SmallVec<AudioFormat, 2> = SmallVec::new();
     for agreed in &agreed {
         let Some(codec) = agreed.audio_codec() else { continue };
         formats.push(AudioFormat { payload_type: agreed.theirs.payload, codec });
@@ -195,7 +195,7 @@ pub(super) fn endpoint(leg: &LegSdp<'_>, index: usize) -> Option<Processing> {
 
 /// The transcoding of packets from the endpoint of `from` for that of `to`: of each codec that may
 /// arrive and that the other side lacks, or has under another payload type.
-pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec<[Transcoding; 1]> {
+pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec<Transcoding, 1> {
     let (ours, _) = from;
     let sent = agreed(from);
     let taken = agreed(to);

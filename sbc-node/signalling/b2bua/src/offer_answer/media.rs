@@ -15,7 +15,7 @@ use crate::media::{MediaId, Play, Side};
 pub(crate) struct Media {
     pub(super) id: MediaId,
     pub(super) open: bool,
-    pub(super) streams: SmallVec<[StreamState; 1]>,
+    pub(super) streams: SmallVec<StreamState, 1>,
     /// Our ICE credentials for all phones that ring together: they are offered the same ports.
     pub(super) ice: Option<Credentials>,
     pub(super) round: Round,

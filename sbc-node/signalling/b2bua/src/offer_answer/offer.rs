@@ -77,7 +77,7 @@ struct Secured {
     /// The protection to offer to the reader.
     securities: Securities,
     /// The data for our answer to the writer.
-    answers: SmallVec<[ToAnswer; 1]>,
+    answers: SmallVec<ToAnswer, 1>,
     /// The refusal of the last stream that was declined because its protection cannot be relayed.
     refused: Option<Refusal>,
 }
@@ -99,7 +99,7 @@ impl Media {
         p: &mut Passing<'_>,
     ) -> Result<Rewrite, Refusal> {
         let is_padded = self.is_renegotiating() && pad(sdp, p.reader, &self.streams);
-        let asked: SmallVec<[bool; 8]> = sdp.media().iter().map(|m| m.port() != 0).collect();
+        let asked: SmallVec<bool, 8> = sdp.media().iter().map(|m| m.port() != 0).collect();
         if asked.iter().skip(MAX_STREAMS).any(|on| *on) {
             return Err(not_acceptable("Too Many Streams"));
         }

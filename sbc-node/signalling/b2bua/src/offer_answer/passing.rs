@@ -68,16 +68,16 @@ pub(crate) struct Passing<'a> {
 /// The changes to an SDP for its reader, by `m=` line.
 #[derive(Default)]
 pub(crate) struct Rewrite {
-    pub(crate) anchors: SmallVec<[StreamAnchor; 2]>,
+    pub(crate) anchors: SmallVec<StreamAnchor, 2>,
     pub(crate) securities: Securities,
     /// The endpoints of the other peer, which take the place of `anchors` with direct media.
-    pub(crate) direct: Option<SmallVec<[StreamAnchor; 2]>>,
+    pub(crate) direct: Option<SmallVec<StreamAnchor, 2>>,
     /// The ports of the reader's BUNDLE group, which stay even if their stream ends.
     pub(crate) transport: Option<StreamAnchor>,
 }
 
 /// The protection that we write for each `m=` line; `None` where it stays as its writer has it.
-pub(crate) type Securities = SmallVec<[Option<Box<Security>>; 1]>;
+pub(crate) type Securities = SmallVec<Option<Box<Security>>, 1>;
 
 /// Whether the relay can read stream `index` of an SDP: it is plain RTP, or the SBC terminates SRTP.
 pub(super) fn is_readable(media: &Media<'_>, securities: &Securities, index: usize) -> bool {

@@ -44,9 +44,9 @@ pub(crate) fn relay_settings(
     legs: &[LegSdp<'_>; 2],
     streams: usize,
     services: &AudioServices<'_>,
-) -> SmallVec<[StreamSettings; 1]> {
+) -> SmallVec<StreamSettings, 1> {
     let mut all = SmallVec::new();
-    let audio: SmallVec<[_; 1]> = (0..streams).map(|index| audio(legs, index)).collect();
+    let audio: SmallVec<_, 1> = (0..streams).map(|index| audio(legs, index)).collect();
     let served = served_stream(legs, &audio);
     for (index, processings) in audio.into_iter().enumerate() {
         let protections = protections(legs, index);
@@ -134,7 +134,7 @@ fn audio(legs: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
 fn events_differ(legs: &[LegSdp<'_>; 2], index: usize, sides: &[Processing; 2]) -> bool {
     let rates = |leg: &LegSdp<'_>, side: &Processing| {
         let theirs = leg.stream(index).map(|(_, theirs)| theirs.events()).unwrap_or_default();
-        let mut rates: SmallVec<[u32; 2]> = side.events_sent.iter().map(|e| e.clock_hz).collect();
+        let mut rates: SmallVec<u32, 2> = side.events_sent.iter().map(|e| e.clock_hz).collect();
         rates.retain(|rate| theirs.iter().any(|event| event.clock_hz == *rate));
         rates.sort_unstable();
         rates.dedup();

@@ -275,7 +275,7 @@ impl Media {
     }
 
     /// Our ports for one side of each stream.
-    pub(crate) fn anchors(&self, side: Side) -> SmallVec<[StreamAnchor; 2]> {
+    pub(crate) fn anchors(&self, side: Side) -> SmallVec<StreamAnchor, 2> {
         let anchor = |stream: &StreamState| match stream.of(side).local {
             Some(Local { rtp, rtcp }) => StreamAnchor::Relay { rtp, rtcp },
             None => StreamAnchor::Off,

@@ -33,7 +33,7 @@ pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
 }
 
 /// The payload types that were added to an offer, with the indexes of their streams.
-pub(super) type Added = SmallVec<[(usize, u8); 4]>;
+pub(super) type Added = SmallVec<(usize, u8), 4>;
 
 /// Adds the codecs that the SBC can transcode to for the reader. With `keeps`, the reader is also
 /// offered its codecs in force, whichever trunk has asked for transcoding. With `guesses`, it is also
@@ -55,7 +55,7 @@ pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool, guesses: 
             let named = reader.sdp.history().formats.iter().filter(|known| known.is_peers);
             wanted = named.filter_map(|known| known.format.codec().audio_codec()).collect();
         }
-        wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
+        wanted.extend_from_slice_copy(&reader.trunk.config.audio.transcode);
         if guesses {
             wanted.extend([AudioCodec::Pcma, AudioCodec::Pcmu]);
         }
@@ -203,7 +203,7 @@ fn answer_codecs(
     let offered = asked.media_codecs();
     let answered = media.media_codecs();
     let foreign = answered.iter().filter(|codec| !offered.iter().any(|o| o.is_same(codec)));
-    let foreign: SmallVec<[u8; 4]> = foreign.map(|codec| codec.payload).collect();
+    let foreign: SmallVec<u8, 4> = foreign.map(|codec| codec.payload).collect();
     if foreign.len() < answered.len() {
         for payload_type in foreign {
             media.remove_format(payload_type);

@@ -674,7 +674,7 @@ impl Subscriptions {
                 // The tag stays in use by the remaining forks.
                 Some((base, side)) if base == index => match gone.forks.split_first() {
                     Some((&successor, rest)) => {
-                        let rest: SmallVec<[u32; 0]> = rest.iter().copied().collect();
+                        let rest: SmallVec<u32, 0> = rest.iter().copied().collect();
                         if let Some(successor) = self.get(successor) {
                             successor.forks = rest;
                         }

@@ -230,7 +230,7 @@ pub(super) fn respond(
     let hint = cx.ids().hints().of_call_id(request.call_id().unwrap_or("").as_bytes());
     let fresh = cx.ids().tag(hint);
     let tag = answer.tag.as_deref().unwrap_or(fresh.as_str());
-    let tag = Some(tag).filter(|_| request.to_tag().is_none());
+    let tag = request.to_tag().is_none().then_some(tag);
     let mut out = cx.response(request, &pending.flow, answer.status, answer.reason, tag);
     if request.method() == Some(&Method::Subscribe) && answer.status < 300 {
         let secure = secure::makes_secure(request, &pending.flow);

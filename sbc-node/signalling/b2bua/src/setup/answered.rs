@@ -274,7 +274,7 @@ impl Answered {
 
 /// Writes Supported: our own extensions, and those that the other leg supports.
 pub(crate) fn write_supported(out: &mut Builder, other: &Leg) {
-    let mut tags: smallvec::SmallVec<[&str; 4]> = smallvec::SmallVec::new();
+    let mut tags: smallvec::SmallVec<&str, 4> = smallvec::SmallVec::new();
     tags.extend(["timer", "from-change"]);
     if other.peer.rel100 {
         tags.push("100rel");

@@ -79,7 +79,7 @@ pub(super) fn count(
 }
 
 /// The numbers of the parties that have diverted a call, the latest first.
-type Parties = SmallVec<[Option<String>; 2]>;
+type Parties = SmallVec<Option<String>, 2>;
 
 fn uris(invite: &Message, header: HeaderName) -> impl Iterator<Item = UriRef<'_>> {
     invite.values(header).filter_map(|value| NameAddr::from_value(value).ok()?.uri().ok())
@@ -91,7 +91,7 @@ fn diversions(invite: &Message) -> Parties {
 
 /// History-Info lists every target. One has diverted the call if the next has a `cause` (RFC 4458 §2).
 fn history(invite: &Message) -> Parties {
-    let entries: SmallVec<[UriRef<'_>; 4]> = uris(invite, HeaderName::HistoryInfo).collect();
+    let entries: SmallVec<UriRef<'_>, 4> = uris(invite, HeaderName::HistoryInfo).collect();
     let pairs = entries.iter().zip(entries.iter().skip(1)).rev();
     pairs.filter(|(_, next)| next.params().has("cause")).map(|(uri, _)| digits(*uri)).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sbc_sip::lines::position;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::parts::Invite;
 use super::{queue_entry, verstat};
@@ -191,7 +191,7 @@ fn invite_options(out: &mut Builder, parts: &Invite<'_>) {
     };
     let timer = to.session_timer.mode != SessionTimerMode::Off;
     // We accept a changed From from every peer (RFC 4916).
-    let mut supported: SmallVec<[&str; 8]> = smallvec!["from-change"];
+    let mut supported: SmallVec<&str, 8> = SmallVec::from(["from-change"]);
     // If A does not support 100rel, we send the PRACK. It cannot carry an answer, so the offer must
     // be in the INVITE. A caller with one dialog can answer only the offer of the target that has taken the call.
     if to.rel100 && (has_offer || (has("100rel") && !parts.has_one_dialog)) {

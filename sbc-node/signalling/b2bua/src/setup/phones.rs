@@ -116,7 +116,7 @@ impl Dialer<'_> {
         let together = if is_parallel { cx.env.config.calls.max_forks.max(1) } else { 1 };
         let Some(trying) = self.setup.stage.trying_mut() else { return cx.bug(NO_ATTEMPT) };
         let q = trying.contacts.last().map(|(_, c)| c.q);
-        let mut numbers: SmallVec<[u16; 4]> = SmallVec::new();
+        let mut numbers: SmallVec<u16, 4> = SmallVec::new();
         while numbers.len() < together
             && let Some((hop, contact)) = trying.contacts.pop_if(|(_, c)| Some(c.q) == q)
         {

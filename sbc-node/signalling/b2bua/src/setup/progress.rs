@@ -303,7 +303,7 @@ impl Responder<'_> {
 }
 
 /// Keeps the tag of an early dialog in the table until the call is gone.
-pub(crate) fn keep_tag(cx: &mut Cx<'_>, early_tags: &mut SmallVec<[Arc<str>; 0]>, tag: Arc<str>) {
+pub(crate) fn keep_tag(cx: &mut Cx<'_>, early_tags: &mut SmallVec<Arc<str>, 0>, tag: Arc<str>) {
     if early_tags.len() >= EARLY_TAGS_MAX {
         cx.env.dialogs.ended(&early_tags.remove(0));
     }

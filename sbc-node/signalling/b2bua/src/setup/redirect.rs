@@ -76,7 +76,7 @@ impl Redirections {
         let uri = target_uri(&user, number.as_deref().unwrap_or(user.name())).into();
         Redirections {
             followed: 1,
-            diverted: SmallVec::from_buf([Diverted {
+            diverted: SmallVec::from([Diverted {
                 prepaid_trunk: None,
                 uri,
                 reason: "unknown".into(),
@@ -506,7 +506,7 @@ fn is_core_of(cx: &Cx<'_>, trunk: &Trunk, domain: &str) -> bool {
 }
 
 /// The contacts of a redirection, the best first.
-fn contacts_of(message: &Message) -> SmallVec<[(Reverse<u16>, &str); 4]> {
+fn contacts_of(message: &Message) -> SmallVec<(Reverse<u16>, &str), 4> {
     let contact = |value| {
         let contact = NameAddr::from_value(value).ok()?;
         let q = contact.params.get("q").and_then(|q| q.trim().parse::<f32>().ok()).unwrap_or(1.0);
@@ -516,7 +516,7 @@ fn contacts_of(message: &Message) -> SmallVec<[(Reverse<u16>, &str); 4]> {
         let uri = contact.uri_str.split('?').next()?;
         Some((Reverse(q), uri))
     };
-    let mut contacts: SmallVec<_> =
+    let mut contacts: SmallVec<_, _> =
         message.values(HeaderName::Contact).filter_map(contact).take(CONTACTS_MAX).collect();
     // The sort is stable: contacts of equal `q` keep their order.
     contacts.sort_by_key(|(q, _)| *q);

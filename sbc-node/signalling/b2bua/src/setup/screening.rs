@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::verstat;
 use crate::consult::LookUp;
@@ -38,7 +38,7 @@ fn screened_call<'c>(cx: &Cx<'_>, candidate: &'c Candidate) -> Option<ScreenedCa
     let numbers = match &candidate.sender.caller_id {
         // Other networks see a user's caller ID, and not its extension.
         Some(number) => {
-            smallvec![PresentedNumber { text: number.to_string(), is_own: owns(number) }]
+            SmallVec::from([PresentedNumber { text: number.to_string(), is_own: owns(number) }])
         }
         None => PresentedNumber::all_of(&candidate.named, &source.config, owns),
     };

@@ -47,7 +47,7 @@ pub(super) struct CallerClaims {
     pub(super) attestation: Attestation,
     pub(super) caller: String,
     /// See [`called_numbers`].
-    pub(super) called_numbers: SmallVec<[String; 2]>,
+    pub(super) called_numbers: SmallVec<String, 2>,
     /// See [`dialled_number`].
     pub(super) dialled: Option<String>,
     pub(super) origid: String,
@@ -136,7 +136,7 @@ impl<'a> SignedCall<'a> {
         let customer = customer(cx, &by);
         let unix_s = cx.unix_ms() / 1_000;
         if let Some(forwarded) = self.forwarded_by_pbx(cx, signer, &claims) {
-            let received: SmallVec<[&str; 2]> = self.message.lines(HeaderName::Identity).collect();
+            let received: SmallVec<&str, 2> = self.message.lines(HeaderName::Identity).collect();
             let diversions = passports(signer, customer, unix_s, forwarded, self.from, &received);
             // A customer's PASSporTs go on only together with our own signature.
             if !diversions.is_empty() {
@@ -231,7 +231,7 @@ impl<'a> SignedCall<'a> {
     }
 
     /// The Identity headers of the caller's side that cross.
-    fn crossing(&self) -> SmallVec<[&'a str; 2]> {
+    fn crossing(&self) -> SmallVec<&'a str, 2> {
         if self.replaces_signed_caller() {
             return SmallVec::new();
         }
@@ -266,7 +266,7 @@ pub(super) fn diverting_number(
     if !message.has(HeaderName::Diversion) && !message.has(HeaderName::HistoryInfo) {
         return None;
     }
-    let received: SmallVec<[&str; 2]> = message.lines(HeaderName::Identity).collect();
+    let received: SmallVec<&str, 2> = message.lines(HeaderName::Identity).collect();
     let traced = signer.traced(&received)?;
     // A chain that cannot be verified is worth less than a new signature of the caller.
     let oldest_s = (cx.unix_ms() / 1_000).saturating_sub(FORWARDED_AGE_MAX_S);
@@ -303,7 +303,7 @@ pub(super) fn without_outdated(before: &Message, changed: Message) -> Message {
 
 /// The `orig` of the caller's PASSporT in a request.
 fn signed_caller(message: &Message) -> Option<String> {
-    let values: SmallVec<[&str; 2]> = message.lines(HeaderName::Identity).collect();
+    let values: SmallVec<&str, 2> = message.lines(HeaderName::Identity).collect();
     let first = passport::read_all(values.as_slice()).into_iter().find(Passport::is_of_caller)?;
     Some(first.caller)
 }
@@ -328,7 +328,7 @@ pub(super) fn customer<'o>(cx: &Cx<'_>, by: &'o Originator) -> Customer<'o> {
 }
 
 /// Values of Identity headers.
-pub(super) type Passports = SmallVec<[String; 1]>;
+pub(super) type Passports = SmallVec<String, 1>;
 
 /// Signs those of the claims that `theirs`, which came from `source`, leave unsaid.
 pub(super) fn passports(
@@ -433,7 +433,7 @@ pub(super) fn called_numbers(
     numbers: &Numbers,
     plain: Option<&Numbers>,
     diverted: &[Diverted],
-) -> SmallVec<[String; 2]> {
+) -> SmallVec<String, 2> {
     let dialled = |message: &Message| Some(message.request_uri().ok()?.user_decoded().into_owned());
     let known = [
         dialled(message),
@@ -446,7 +446,7 @@ pub(super) fn called_numbers(
         .iter()
         .filter_map(|diverted| canonical(&UriRef::parse(&diverted.uri).ok()?.user_decoded()));
     let earlier = in_full(first).into_iter().chain(diverted);
-    let mut called_numbers: SmallVec<[String; 2]> =
+    let mut called_numbers: SmallVec<String, 2> =
         earlier.filter(|n| n.len() >= GLOBAL_MIN).collect();
     called_numbers.extend(in_full(&numbers.ruri));
     called_numbers.dedup();

@@ -41,7 +41,7 @@ impl Dialer<'_> {
     /// goes to a redirection's contact or gives the caller the best failure so far.
     pub(crate) fn try_next(&mut self, cx: &mut Cx<'_>) {
         let mut trying = Box::<Trying>::default();
-        let mut begun: SmallVec<[(u16, Option<NextHop>); 1]> = SmallVec::new();
+        let mut begun: SmallVec<(u16, Option<NextHop>), 1> = SmallVec::new();
         loop {
             let search = &mut self.setup.search;
             search.skip_rung_targets();

@@ -273,7 +273,7 @@ pub(crate) fn own_targets(
     found: Vec<LocatedContact>,
 ) -> Vec<(usize, LocatedContact)> {
     let Some(named) = plan.targets.get(hop).map(|hop| hop.trunk.id) else { return Vec::new() };
-    let mut others: SmallVec<[(TrunkId, usize); 2]> = SmallVec::new();
+    let mut others: SmallVec<(TrunkId, usize), 2> = SmallVec::new();
     let mut targets = Vec::with_capacity(found.len());
     for contact in found {
         let trunk = users_trunk_on(cx, contact.interface()).filter(|trunk| trunk.id != named);

@@ -4,16 +4,16 @@
 //! lease at once, because a process that stalls between them brings its address back.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use rtnetlink::AddressMessageBuilder;
 use rtnetlink::packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
+    NetlinkPayload,
 };
 use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::AddressFlags;
 use rtnetlink::sys::Socket;
-use rtnetlink::sys::protocols::NETLINK_ROUTE;
 
 use super::{FloatingError, Placed, device_index};
 
@@ -36,7 +36,7 @@ pub fn remove_all(addresses: &[Placed]) -> Result<(), FloatingError> {
 
 impl Netlink {
     pub(super) fn open() -> Result<Netlink, FloatingError> {
-        Socket::new(NETLINK_ROUTE).map(Netlink).map_err(FloatingError::Open)
+        Socket::new(libc::NETLINK_ROUTE).map(Netlink).map_err(FloatingError::Open)
     }
 
     /// Adds an address to the device with this index, or renews its lifetime, unless that `is_late`. The
@@ -48,19 +48,17 @@ impl Netlink {
         lifetime_s: u32,
         is_late: impl FnOnce() -> bool,
     ) -> Result<(), FloatingError> {
-        let mut lifetime = CacheInfo::default();
-        lifetime.ifa_valid = lifetime_s;
         // The address must not become the source of traffic that is not bound to it. For
         // IPv6, a preferred lifetime of 0 marks it as deprecated; for IPv4 the kernel ignores
         // this and chooses by route.
-        lifetime.ifa_preferred = if placed.address.is_ipv6() { 0 } else { lifetime_s };
-        let mut message = host_address(placed.address, index);
-        message.attributes.extend([
-            AddressAttribute::CacheInfo(lifetime),
-            AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute),
-        ]);
+        let preferred_s = if placed.address.is_ipv6() { 0 } else { lifetime_s };
+        let message = host_address(placed.address, index)
+            .lifetimes(preferred_s, lifetime_s)
+            .flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute)
+            .build();
         let request =
-            encode(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE);
+            encode(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
+                .map_err(|source| refused(placed, source))?;
         if is_late() {
             return Err(FloatingError::Late);
         }
@@ -74,8 +72,8 @@ impl Netlink {
             Err(FloatingError::NoDevice(_)) => return Ok(false),
             index => index?,
         };
-        let message = RouteNetlinkMessage::DelAddress(host_address(placed.address, index));
-        match self.ask(&encode(message, 0)) {
+        let message = RouteNetlinkMessage::DelAddress(host_address(placed.address, index).build());
+        match encode(message, 0).and_then(|request| self.ask(&request)) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(false),
             Err(source) => Err(refused(placed, source)),
@@ -85,11 +83,11 @@ impl Netlink {
     /// The kernel has carried out a request, and queued its answer, when `send` returns.
     fn ask(&self, request: &[u8]) -> io::Result<()> {
         self.0.send(request, 0)?;
-        let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
-        self.0.recv(&mut answer, 0)?;
-        let answer = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer);
+        let mut answer = [0; ANSWER_BYTES_MAX];
+        let length = self.0.recv(&mut answer, 0)?;
+        let answer = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer[..length]);
         match answer.map_err(io::Error::other)?.payload {
-            NetlinkPayload::Error(error) if error.code.is_none() => Ok(()),
+            NetlinkPayload::Error(error) if error.is_ack() => Ok(()),
             NetlinkPayload::Error(error) => Err(error.to_io()),
             _ => Err(io::Error::other("the kernel's answer is no acknowledgement")),
         }
@@ -97,24 +95,17 @@ impl Netlink {
 }
 
 /// It has the longest prefix, because the route comes from the device's own address.
-fn host_address(address: IpAddr, index: u32) -> AddressMessage {
-    match address {
-        IpAddr::V4(ip) => {
-            AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(ip, 32).build()
-        }
-        IpAddr::V6(ip) => {
-            AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(ip, 128).build()
-        }
-    }
+fn host_address(address: IpAddr, index: u32) -> AddressMessageBuilder<IpAddr> {
+    let bits = if address.is_ipv4() { 32 } else { 128 };
+    AddressMessageBuilder::<IpAddr>::new().ifindex(index).address(address, bits)
 }
 
-fn encode(message: RouteNetlinkMessage, flags: u16) -> Vec<u8> {
+fn encode(message: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<u8>> {
     let mut request = NetlinkMessage::from(message);
     request.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-    request.finalize();
-    let mut bytes = vec![0; request.buffer_len()];
-    request.serialize(&mut bytes);
-    bytes
+    let mut bytes = Vec::new();
+    request.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 fn refused(placed: &Placed, source: io::Error) -> FloatingError {

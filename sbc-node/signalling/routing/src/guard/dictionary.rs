@@ -49,7 +49,7 @@ struct Record {
     /// For each of `failures` that was a 403 to a call, the hash of its login.
     forbidden_calls: Vec<u64>,
     /// Hashes of the unknown users in its requests.
-    users: SmallVec<[u64; 8]>,
+    users: SmallVec<u64, 8>,
     pending: PendingChallenges,
 }
 

@@ -79,7 +79,7 @@ struct Period {
     /// Refusals that were not reported in the period before.
     left_out: u64,
     /// The refusals reported for each source.
-    reported: HashMap<IpAddr, SmallVec<[(u64, RefusalCount); REFUSALS]>>,
+    reported: HashMap<IpAddr, SmallVec<(u64, RefusalCount), REFUSALS>>,
     others: u64,
     calls: HashMap<IpAddr, u32>,
 }

@@ -309,7 +309,7 @@ impl Replays {
             let same = seen >> 32 << 32 == fingerprint;
             (!same || seen & u64::from(u32::MAX) < count).then_some(fingerprint | count)
         };
-        match slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update) {
+        match slot.try_update(Ordering::Relaxed, Ordering::Relaxed, update) {
             Ok(_) => Use::New,
             Err(seen) if seen == fingerprint | count => Use::Last,
             Err(_) => Use::Old,

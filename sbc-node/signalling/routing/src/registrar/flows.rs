@@ -28,7 +28,7 @@ use crate::net::{ConnId, Flow, InterfaceId, Transport};
 use crate::sip::{Message, UriRef};
 
 type Key = (InterfaceId, Transport, IpAddr, Scope);
-type Names = SmallVec<[Name; 1]>;
+type Names = SmallVec<Name, 1>;
 
 /// The part of a host that an entry is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -220,7 +220,7 @@ impl Flows {
         flow: &Flow,
         domains: impl Iterator<Item = &'a str> + Clone,
         now: Instant,
-    ) -> SmallVec<[&'a str; 1]> {
+    ) -> SmallVec<&'a str, 1> {
         let names = self.with_key(tenants_key(flow), |stripe, key| stripe.get(&key).cloned());
         let current = names.iter().flatten().rev().filter(|name| name.until > now);
         let domain = |name: &Name| domains.clone().find(|domain| contact_key(domain) == name.aor);

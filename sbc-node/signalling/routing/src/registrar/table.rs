@@ -45,11 +45,11 @@ struct Aor {
     name: Name,
     timer: Option<TimerKey>,
     timer_s: u32,
-    bindings: SmallVec<[Binding; 1]>,
+    bindings: SmallVec<Binding, 1>,
 }
 
 #[derive(Debug)]
-struct Name(SmallVec<[u8; 36]>);
+struct Name(SmallVec<u8, 36>);
 
 impl Name {
     fn is(&self, aor: &str) -> bool {
@@ -195,7 +195,7 @@ pub struct Bindings {
     slot_count: usize,
     wheel: TimerWheel<u32>,
     /// Slots of the addresses of record with a contact on each connection.
-    by_conn: HashMap<ConnId, SmallVec<[u32; 2]>>,
+    by_conn: HashMap<ConnId, SmallVec<u32, 2>>,
     departures: Departures,
     removals: Removals,
     moves: Moves,
@@ -341,7 +341,7 @@ impl Bindings {
             (Some(only), None) => return vec![only.reached(now_s)],
             _ => {}
         }
-        let mut live: SmallVec<[&Binding; 4]> = bindings.iter().filter(is_live).collect();
+        let mut live: SmallVec<&Binding, 4> = bindings.iter().filter(is_live).collect();
         live.sort_by_key(|b| (u16::MAX - b.q, u32::MAX - b.refreshed_s));
         let mut located = Vec::with_capacity(live.len());
         for (at, b) in live.iter().enumerate() {
@@ -452,7 +452,7 @@ impl Bindings {
             .filter_map(|o| o.upstream.as_deref().cloned())
             .collect();
         let fresh = new.iter().filter(|b| b.own && b.refreshed_s == now_s);
-        let flows: SmallVec<[(Flow, u32); 1]> = fresh.map(|b| (b.flow(), b.expires_s)).collect();
+        let flows: SmallVec<(Flow, u32), 1> = fresh.map(|b| (b.flow(), b.expires_s)).collect();
         let Some(index) = self.swap(now_s, aor, new)? else { return Ok(()) };
         flows.into_iter().for_each(|(flow, expires_s)| self.keep_open(flow, expires_s));
         self.withdraw(index, ended);
@@ -584,7 +584,7 @@ impl Bindings {
             let before = entry.bindings.len();
             let over = |b: &&Binding| b.expires_s <= now_s && b.stored_s > now_s && b.own;
             let gone: Vec<Gone> = entry.bindings.iter().filter(over).map(Binding::gone).collect();
-            let conns: SmallVec<[ConnId; 2]> = entry
+            let conns: SmallVec<ConnId, 2> = entry
                 .bindings
                 .iter()
                 .filter(|b| b.expires_s <= now_s)
@@ -684,7 +684,7 @@ impl Bindings {
 
     fn unlink_conn(&mut self, conn: ConnId, index: u32) {
         if let Some(users) = self.by_conn.get_mut(&conn) {
-            users.retain(|&mut i| i != index);
+            users.retain(|&i| i != index);
             if users.is_empty() {
                 self.by_conn.remove(&conn);
             }

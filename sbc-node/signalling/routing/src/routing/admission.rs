@@ -129,12 +129,12 @@ impl Gate {
     ) -> Result<(), RejectCause> {
         let max = if force { None } else { limits.max_calls };
         self.calls
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |n| {
                 if max.is_some_and(|max| n >= max) { None } else { n.checked_add(1) }
             })
             .map_err(|_| RejectCause::MaxCalls)?;
         if let (Some(cps), false) = (limits.max_cps, force) {
-            let taken = self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
+            let taken = self.full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
                 next_full_at(at, cps, now_ns)
             });
             if taken.is_err() {
@@ -149,7 +149,7 @@ impl Gate {
     pub(super) fn takes_text(&self, limits: &CallLimits, now_ns: u64) -> bool {
         let Some(cps) = limits.max_cps else { return true };
         let next = |at| next_full_at(at, cps, now_ns);
-        self.texts_full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.texts_full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     fn leave(&self) {
@@ -213,7 +213,7 @@ impl Counted {
 #[must_use = "dropping a permit gives its place away"]
 #[derive(Debug)]
 pub struct Permit {
-    held: SmallVec<[Counted; 2]>,
+    held: SmallVec<Counted, 2>,
 }
 
 impl Permit {

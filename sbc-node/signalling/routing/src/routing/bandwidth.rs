@@ -61,7 +61,7 @@ impl BandwidthUse {
         let part = self.of_trunk.part_of(max_kbps);
         let add = |used: u64| (more == 0 || used + more <= part).then_some(used + more);
         let here = &self.of_trunk.here_kbps;
-        let has_room = here.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        let has_room = here.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         if has_room {
             self.kbps = self.kbps.max(kbps);
         }

@@ -212,7 +212,7 @@ impl Callers {
     }
 
     /// Current figures of every limit.
-    pub(super) fn status(&self) -> SmallVec<[CallerStatus; 4]> {
+    pub(super) fn status(&self) -> SmallVec<CallerStatus, 4> {
         let status = |l: &Limit| CallerStatus {
             name: l.config.name.clone(),
             calls: match &l.prefix {

@@ -126,10 +126,10 @@ pub(super) struct Choice<'c> {
 /// Orders the usable trunks of a group, each with its weight.
 pub(super) fn order<'t>(
     strategy: Strategy,
-    mut usable: SmallVec<[(u32, &'t Arc<Trunk>); 4]>,
+    mut usable: SmallVec<(u32, &'t Arc<Trunk>), 4>,
     choice: &Choice<'_>,
     rng: &mut impl Rng,
-) -> SmallVec<[&'t Arc<Trunk>; 4]> {
+) -> SmallVec<&'t Arc<Trunk>, 4> {
     match strategy {
         Strategy::Ordered => {}
         Strategy::Weighted => return weighted_order(usable, rng),
@@ -162,8 +162,8 @@ pub(super) fn order<'t>(
 }
 
 /// Orders trunks by their claims to a key.
-fn hashed_order<'t>(key: &str, usable: &[(u32, &'t Arc<Trunk>)]) -> SmallVec<[&'t Arc<Trunk>; 4]> {
-    let mut claims: SmallVec<[(f64, &Arc<Trunk>); 4]> = usable
+fn hashed_order<'t>(key: &str, usable: &[(u32, &'t Arc<Trunk>)]) -> SmallVec<&'t Arc<Trunk>, 4> {
+    let mut claims: SmallVec<(f64, &Arc<Trunk>), 4> = usable
         .iter()
         .map(|&(weight, trunk)| (claim_of_trunk(key, trunk.name(), weight), trunk))
         .collect();
@@ -173,9 +173,9 @@ fn hashed_order<'t>(key: &str, usable: &[(u32, &'t Arc<Trunk>)]) -> SmallVec<[&'
 
 /// Puts weighted items in a random order: weighted draws without replacement, as in RFC 2782.
 pub(super) fn weighted_order<T>(
-    mut items: SmallVec<[(u32, T); 4]>,
+    mut items: SmallVec<(u32, T), 4>,
     rng: &mut impl Rng,
-) -> SmallVec<[T; 4]> {
+) -> SmallVec<T, 4> {
     let mut order = SmallVec::with_capacity(items.len());
     while !items.is_empty() {
         let total: u64 = items.iter().map(|(w, _)| u64::from(*w)).sum();
@@ -199,7 +199,7 @@ pub(super) fn weighted_order<T>(
 mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
-    use smallvec::smallvec;
+    use smallvec::SmallVec;
 
     use super::*;
 
@@ -208,7 +208,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(7);
         let mut first = [0u32; 3];
         for _ in 0..10_000 {
-            let order = weighted_order(smallvec![(70, 0usize), (30, 1), (0, 2)], &mut rng);
+            let order = weighted_order(SmallVec::from([(70, 0usize), (30, 1), (0, 2)]), &mut rng);
             first[order[0]] += 1;
             assert_eq!(order[2], 2);
         }
@@ -221,7 +221,7 @@ mod tests {
         let orders = || {
             let mut rng = StdRng::seed_from_u64(42);
             (0..20)
-                .map(|_| weighted_order(smallvec![(1, 'a'), (1, 'b'), (1, 'c')], &mut rng))
+                .map(|_| weighted_order(SmallVec::from([(1, 'a'), (1, 'b'), (1, 'c')]), &mut rng))
                 .collect::<Vec<_>>()
         };
         assert_eq!(orders(), orders());

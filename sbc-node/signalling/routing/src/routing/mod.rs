@@ -264,7 +264,7 @@ pub struct Plan {
     /// Name of the route that matched.
     pub route: Arc<str>,
     /// Hops to try in turn; each is one peer of one trunk.
-    pub targets: SmallVec<[Hop; 1]>,
+    pub targets: SmallVec<Hop, 1>,
     /// The trunks of the route that are missing in `targets` because of their state.
     pub skipped: Vec<(Arc<str>, Unusable)>,
     /// The number that is called when all targets have failed.

@@ -135,7 +135,7 @@ impl PrefixTable {
     }
 
     fn row_entries<'t>(&'t self, number: &str) -> impl Iterator<Item = usize> + use<'t> {
-        let mut firsts = SmallVec::<[usize; 8]>::new();
+        let mut firsts = SmallVec::<usize, 8>::new();
         self.trie.walk(number, |first| firsts.push(first));
         let rows = firsts.into_iter().rev().filter_map(|first| self.rows_from(first));
         rows.flatten().map(|row| row.0 as usize)

@@ -112,7 +112,7 @@ pub struct LookupAnswer {
 pub struct ScreenedCall<'a> {
     pub source: &'a TrunkConfig,
     pub tenant: Option<Box<str>>,
-    pub numbers: SmallVec<[PresentedNumber; 2]>,
+    pub numbers: SmallVec<PresentedNumber, 2>,
     /// `verstat` and the attestation level; `None` if the call was not verified.
     pub verification: Option<(&'static str, Option<char>)>,
     pub answers: &'a [LookupAnswer],
@@ -255,7 +255,7 @@ impl Screening {
     }
 
     fn decide(&self, call: &ScreenedCall<'_>, on_fit: impl Fn(&AtomicU64)) -> Option<&ScreenRule> {
-        let mut undecided: SmallVec<[&PresentedNumber; 2]> = call.numbers.iter().collect();
+        let mut undecided: SmallVec<&PresentedNumber, 2> = call.numbers.iter().collect();
         let mut strictest: Option<&ScreenRule> = None;
         for (rule, count) in &self.rules {
             let mut has_fitted = false;

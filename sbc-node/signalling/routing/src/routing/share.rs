@@ -417,7 +417,7 @@ impl Drop for Claim {
 /// The claims of a call that is about to be admitted. Outside a cluster it stays empty.
 #[derive(Debug, Default)]
 pub struct Claims {
-    open: SmallVec<[Claim; 2]>,
+    open: SmallVec<Claim, 2>,
     full: Vec<FullLimit>,
     /// The number of limits in `full` that routing has seen.
     avoided: usize,

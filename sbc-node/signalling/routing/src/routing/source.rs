@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::trunk::{Source, TrunkId};
 use crate::net::{InterfaceId, Transport};
 
-type Candidates = SmallVec<[(Source, TrunkId); 1]>;
+type Candidates = SmallVec<(Source, TrunkId), 1>;
 
 /// All configured source networks.
 #[derive(Debug, Default)]

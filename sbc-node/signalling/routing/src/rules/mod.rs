@@ -182,7 +182,7 @@ pub struct Changed {
 }
 
 /// Names of rules.
-pub type Names = SmallVec<[Arc<str>; 2]>;
+pub type Names = SmallVec<Arc<str>, 2>;
 
 impl Rules {
     /// Adds a rule behind the others of the trunk.

@@ -105,7 +105,7 @@ impl<'a> Parameters<'a> {
         let rest = rest.map(|(_, rest)| rest).filter(|rest| rest.starts_with([' ', '\t']));
         let rest = rest.ok_or(HeaderFault::NotDigest)?;
         let mut known = Parameters::default();
-        let mut others: SmallVec<[&str; 8]> = SmallVec::new();
+        let mut others: SmallVec<&str, 8> = SmallVec::new();
         let mut rest = skip(rest, is_separator);
         while !rest.is_empty() {
             let equals = position(rest.as_bytes(), b'=').ok_or(HeaderFault::Malformed)?;

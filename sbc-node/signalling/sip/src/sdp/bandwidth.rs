@@ -314,8 +314,8 @@ impl Sdp<'_> {
         let of_rtcp = [("RS", 25), ("RR", 75)].map(|(kind, halves)| {
             let usual = basis.is_demanded.then(|| kbps.saturating_mul(halves) / 2);
             let bps = basis.of_reader.and_then(|sdp| sdp.rtcp_bps(index, kind)).or(usual)?;
-            Some(Line::new(b'b', format!("{kind}:{bps}")))
-                .filter(|_| self.rtcp_bps(index, kind).is_none())
+            let is_missing = self.rtcp_bps(index, kind).is_none();
+            is_missing.then(|| Line::new(b'b', format!("{kind}:{bps}")))
         });
         let Some(media) = self.media.get_mut(index) else { return };
         if figure(&media.lines, "AS") != Some(kbps) || figure(&media.lines, "TIAS").is_some() {

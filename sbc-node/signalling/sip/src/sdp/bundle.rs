@@ -12,7 +12,7 @@ use super::session::Sdp;
 const MID_EXTENSION: &str = "urn:ietf:params:rtp-hdrext:sdes:mid";
 
 /// The streams of a BUNDLE group by `m=` line. The first one is *tagged*: the group uses its transport.
-pub type Group = SmallVec<[usize; 4]>;
+pub type Group = SmallVec<usize, 4>;
 
 /// The ID and the URI in an `a=extmap` line (RFC 8285 §8).
 pub(super) fn extension<'l>(line: &'l Line<'_>) -> Option<(u8, &'l str)> {

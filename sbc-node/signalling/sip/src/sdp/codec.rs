@@ -114,9 +114,9 @@ impl<'a> Codec<'a> {
 
 /// The name by which codecs are compared. Old devices write `G.729A/8000` or `G723.1/8000` for what RFC
 /// 3551 calls `G729` and `G723`.
-fn usual_name(name: &str) -> SmallVec<[u8; 24]> {
+fn usual_name(name: &str) -> SmallVec<u8, 24> {
     let letters = name.bytes().filter(u8::is_ascii_alphanumeric);
-    let plain: SmallVec<[u8; 24]> = letters.map(|b| b.to_ascii_lowercase()).collect();
+    let plain: SmallVec<u8, 24> = letters.map(|b| b.to_ascii_lowercase()).collect();
     let usual: &[u8] = match &plain[..] {
         b"ulaw" | b"g711u" | b"g711mu" | b"g711ulaw" => b"pcmu",
         b"alaw" | b"g711a" | b"g711alaw" => b"pcma",
@@ -127,7 +127,7 @@ fn usual_name(name: &str) -> SmallVec<[u8; 24]> {
         b"comfortnoise" => b"cn",
         _ => return plain,
     };
-    SmallVec::from_slice(usual)
+    SmallVec::from(usual)
 }
 
 /// The codecs that a trunk lets pass. Names compare without case: `PCMA`, or
@@ -225,7 +225,7 @@ impl Media<'_> {
     }
 
     /// The codecs that the SBC can decode and encode, in order.
-    pub fn audio_codecs(&self) -> SmallVec<[AudioCodec; 4]> {
+    pub fn audio_codecs(&self) -> SmallVec<AudioCodec, 4> {
         self.codecs().iter().filter_map(Codec::audio_codec).collect()
     }
 
@@ -283,7 +283,7 @@ impl Media<'_> {
     }
 
     /// The telephone-event formats (RFC 4733).
-    pub fn events(&self) -> SmallVec<[EventFormat; 2]> {
+    pub fn events(&self) -> SmallVec<EventFormat, 2> {
         let events = self.codecs().into_iter().filter(|codec| codec.is("telephone-event"));
         events.map(|c| EventFormat { payload_type: c.payload, clock_hz: c.clock_hz }).collect()
     }
@@ -450,7 +450,7 @@ impl Media<'_> {
 
     /// The payload types that a format depends on: the encodings of RED (RFC 2198 §5), or the `apt`
     /// of RTX (RFC 4588 §8.6). FEC formats protect the whole stream, and name none.
-    fn referenced(&self, payload: u8) -> SmallVec<[u8; 2]> {
+    fn referenced(&self, payload: u8) -> SmallVec<u8, 2> {
         let Some(parameters) = self.format_attribute("fmtp", payload) else {
             return SmallVec::new();
         };
@@ -461,7 +461,7 @@ impl Media<'_> {
     }
 
     /// The payload types that the `apt` parameters of a format name.
-    pub(super) fn associated(&self, payload: u8) -> SmallVec<[u8; 2]> {
+    pub(super) fn associated(&self, payload: u8) -> SmallVec<u8, 2> {
         let parameters = self.format_attribute("fmtp", payload).unwrap_or("");
         parameters.split(';').filter_map(associated_in).collect()
     }

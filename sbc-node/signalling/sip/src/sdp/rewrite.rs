@@ -174,8 +174,8 @@ impl Sdp<'_> {
     }
 
     /// Addresses and host names in `o=` and `c=`, which no attribute may repeat.
-    fn foreign_names(&self) -> SmallVec<[String; 2]> {
-        let mut names: SmallVec<[String; 2]> = SmallVec::new();
+    fn foreign_names(&self) -> SmallVec<String, 2> {
+        let mut names: SmallVec<String, 2> = SmallVec::new();
         let mut add = |name: &str| {
             let named = position2(name.as_bytes(), b'.', b':').is_some();
             if named && !names.iter().any(|n| n == name) {

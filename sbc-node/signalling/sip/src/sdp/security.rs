@@ -60,8 +60,8 @@ pub struct Security {
     pub protocol: Cow<'static, str>,
     pub scheme: Scheme,
     /// The lines with SDES keys that we can use. Plain RTP may have some, too (RFC 8643).
-    pub keys: SmallVec<[Crypto; 2]>,
-    pub fingerprints: SmallVec<[Fingerprint; 1]>,
+    pub keys: SmallVec<Crypto, 2>,
+    pub fingerprints: SmallVec<Fingerprint, 1>,
     pub setup: Option<Setup>,
     pub ice: Option<Credentials>,
     /// The ICE candidates of the writer, the preferred address first.
@@ -113,7 +113,7 @@ impl Sdp<'_> {
         let value = |name: &str| self.transport_attribute(media, name);
         let keys = media.lines().iter().filter(|l| l.is_attribute("crypto"));
         let keys = keys.filter_map(|l| Crypto::parse(l.attribute()?.1).ok()).collect();
-        let fingerprints = |lines: &[Line<'_>]| -> SmallVec<[Fingerprint; 1]> {
+        let fingerprints = |lines: &[Line<'_>]| -> SmallVec<Fingerprint, 1> {
             let lines = lines.iter().filter(|l| l.is_attribute("fingerprint"));
             lines.filter_map(|l| Fingerprint::parse(l.attribute()?.1)).take(4).collect()
         };

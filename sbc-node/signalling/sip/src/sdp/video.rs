@@ -25,7 +25,7 @@ impl Media<'_> {
     }
 
     /// The formats of this stream that `other` has only under another number, each with that number.
-    pub fn numbers_in(&self, other: &Media<'_>) -> SmallVec<[(u8, u8); 4]> {
+    pub fn numbers_in(&self, other: &Media<'_>) -> SmallVec<(u8, u8), 4> {
         let theirs = other.described_formats();
         let differing = self.described_formats().into_iter().filter(|own| !theirs.contains(own));
         let number =

@@ -28,7 +28,7 @@ struct Cut {
 pub struct Edit<'a> {
     message: &'a Message,
     text: Vec<u8>,
-    cuts: SmallVec<[Cut; 8]>,
+    cuts: SmallVec<Cut, 8>,
 }
 
 impl<'a> Edit<'a> {

@@ -157,7 +157,7 @@ impl Window {
             self.shrink(permit);
         } else if took <= Duration::from_micros(quickest_us) * 3 / 2 + NOISE {
             let grown = |size: usize| (size < PACKETS_MAX).then_some(size + 1);
-            if self.size.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_ok() {
+            if self.size.try_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_ok() {
                 self.permits.add_permits(1);
             }
         }
@@ -165,7 +165,7 @@ impl Window {
 
     fn shrink(&self, permit: SemaphorePermit<'_>) {
         let less = |size: usize| (size > 1).then(|| size - 1);
-        if self.size.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
+        if self.size.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
             permit.forget();
         }
     }

@@ -23,7 +23,7 @@ fn tenants() -> Settings {
         let user = User {
             md5: Some(Algorithm::Md5.ha1("100", domain, &format!("of {domain}")).into()),
             aors: vec![format!("100@{domain}").into()],
-            caller_id: Some("+4930555100".into()).filter(|_| domain == "b.example"),
+            caller_id: (domain == "b.example").then(|| "+4930555100".into()),
             ..User::default()
         };
         assert!(users.insert(&format!("100@{domain}"), user));

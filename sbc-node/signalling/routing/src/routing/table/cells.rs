@@ -155,7 +155,7 @@ impl Table {
         let follows_invite = query.follows_invite;
         let Home { cell: home, called_tenant } = self.home(&front.fleet, source, query);
         let former = called_tenant.as_ref().and_then(|it| front.former_cell(now, it, query));
-        let mut cells: SmallVec<[(f64, &Arc<Trunk>); 8]> = SmallVec::new();
+        let mut cells: SmallVec<(f64, &Arc<Trunk>), 8> = SmallVec::new();
         for (cell, id) in front.fleet.cells.iter().zip(&front.cells) {
             let Some(trunk) = self.trunk(*id) else { continue };
             // A cell that drains keeps the calls that no other one can take.
@@ -166,7 +166,7 @@ impl Table {
             }
         }
         cells.sort_by(|one, other| other.0.total_cmp(&one.0));
-        let mut hops: SmallVec<[((Availability, usize), Hop); 4]> = SmallVec::new();
+        let mut hops: SmallVec<((Availability, usize), Hop), 4> = SmallVec::new();
         let numbers = Numbers::of(&RouteQuery { foreign: &[], ..*query }, &source.config);
         let per_cell =
             if cells.len() > 1 && !follows_invite { ADDRESSES_TRIED_MAX } else { MAX_HOPS };
@@ -201,7 +201,7 @@ impl Table {
         }
         // The nodes of a cell share its limits, so the other cells come before its second address.
         hops.sort_by_key(|(state, _)| *state);
-        let mut targets: SmallVec<[Hop; 1]> = hops.into_iter().map(|(_, hop)| hop).collect();
+        let mut targets: SmallVec<Hop, 1> = hops.into_iter().map(|(_, hop)| hop).collect();
         // `query.emergency` is set for every CANCEL and ACK.
         let emergency =
             (query.emergency && !follows_invite) || self.is_emergency_from(source, query.ruri_user);
@@ -235,7 +235,7 @@ impl Table {
         front: &FrontIndex,
         query: &RouteQuery<'_>,
         numbers: &Numbers,
-        targets: &mut SmallVec<[Hop; 1]>,
+        targets: &mut SmallVec<Hop, 1>,
     ) {
         let mut others = Vec::new();
         for trunk in front.cells.iter().filter_map(|id| self.trunk(*id)) {
@@ -349,7 +349,7 @@ impl Table {
         {
             return wanted;
         }
-        let mut all: SmallVec<[(bool, SocketAddr); 4]> = SmallVec::new();
+        let mut all: SmallVec<(bool, SocketAddr), 4> = SmallVec::new();
         for (at, health) in trunk.health.iter().enumerate() {
             let is_up = health.is_usable();
             let state = |server: &Server| {

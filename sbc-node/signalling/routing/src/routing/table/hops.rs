@@ -19,14 +19,14 @@ use crate::servers::{Availability, Precedence};
 #[derive(Default)]
 pub(super) struct Hops {
     /// Those that any request may try, best first.
-    usable: SmallVec<[Hop; 1]>,
+    usable: SmallVec<Hop, 1>,
     /// Those that are paused or down, and that only the [`Precedence`] of this request allows.
     last_resorts: Vec<(Availability, Hop)>,
 }
 
 impl Hops {
     /// All hops in the order in which they are tried.
-    pub(super) fn into_order(self) -> SmallVec<[Hop; 1]> {
+    pub(super) fn into_order(self) -> SmallVec<Hop, 1> {
         let Hops { mut usable, mut last_resorts } = self;
         if last_resorts.is_empty() {
             return usable;
@@ -255,9 +255,9 @@ impl Table {
         } else {
             self.draw(now, &group.lists, seeker, &numbers, rng)
         };
-        let mut hops: SmallVec<[Hop; 1]> = SmallVec::new();
+        let mut hops: SmallVec<Hop, 1> = SmallVec::new();
         // Peers that did not answer lately are tried once all others have failed.
-        let mut silent: SmallVec<[Hop; 1]> = SmallVec::new();
+        let mut silent: SmallVec<Hop, 1> = SmallVec::new();
         let mut last_resorts = Vec::new();
         let mut left = ordered.len();
         for trunk in ordered {
@@ -326,7 +326,7 @@ impl Table {
         seeker: Seeker<'_>,
         numbers: &Numbers,
         rng: &mut impl Rng,
-    ) -> SmallVec<[Hop; 1]> {
+    ) -> SmallVec<Hop, 1> {
         let mut hops = self.hops(now, group, seeker, numbers.clone(), rng).into_order();
         let trunks = group.members.iter().filter_map(|(_, id)| self.trunk(*id));
         for trunk in trunks.filter(|trunk| trunk.config.mode == seeker.mode) {
@@ -362,10 +362,10 @@ impl Table {
         choice: &Choice<'_>,
         taken: &[&Arc<Trunk>],
         rng: &mut impl Rng,
-    ) -> SmallVec<[&Arc<Trunk>; 4]> {
+    ) -> SmallVec<&Arc<Trunk>, 4> {
         let now_ns = self.ns(now);
         let Seeker { query, mode, passes_limits, precedence, .. } = choice.seeker;
-        let usable: SmallVec<[(u32, &Arc<Trunk>); 4]> = group
+        let usable: SmallVec<(u32, &Arc<Trunk>), 4> = group
             .members
             .iter()
             .filter(|(_, id)| taken.iter().all(|trunk| trunk.id != *id))
@@ -405,7 +405,7 @@ impl Table {
         now: Instant,
         trunk: &Trunk,
         precedence: Precedence,
-    ) -> SmallVec<[(Availability, usize); 2]> {
+    ) -> SmallVec<(Availability, usize), 2> {
         let peers = trunk.health.iter().enumerate().map(|(peer, health)| {
             if !health.is_usable() || trunk.is_last_resort(precedence) {
                 return (Availability::Down, peer);

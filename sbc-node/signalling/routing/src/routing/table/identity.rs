@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::Table;
 use crate::routing::request::in_context;
@@ -55,7 +55,7 @@ impl Table {
             return self.screening_rule_for(source, query.tenant, query.from_user);
         };
         let forms = match query.caller_id {
-            Some(number) => smallvec![number.to_owned()],
+            Some(number) => SmallVec::from([number.to_owned()]),
             None if query.from_user == NOBODY => return None,
             None => forms_of_user(source, Field::From, query.from_user),
         };
@@ -128,7 +128,7 @@ impl PresentedNumber {
         request: &Message,
         source: &TrunkConfig,
         owns: impl Fn(&str) -> bool,
-    ) -> SmallVec<[PresentedNumber; 2]> {
+    ) -> SmallVec<PresentedNumber, 2> {
         let from = request.from().ok().and_then(|from| from.uri().ok());
         let asserted = IDENTITY_HEADERS.into_iter().flat_map(|header| {
             request.values(header).filter_map(move |value| caller_uri_of(header, value))
@@ -141,7 +141,7 @@ impl PresentedNumber {
             && diverting_uri(request).is_some_and(|uri| {
                 forms_of(source, Field::Diversion, uri).iter().any(|form| owns(form.as_str()))
             });
-        let mut numbers = SmallVec::<[PresentedNumber; 2]>::new();
+        let mut numbers = SmallVec::<PresentedNumber, 2>::new();
         let uris = from.map(|uri| (Field::From, uri)).into_iter().chain(asserted);
         for text in uris.flat_map(|(field, uri)| forms_of(source, field, uri)) {
             let is_nobody = text.is_empty() || text.eq_ignore_ascii_case(NOBODY);
@@ -174,7 +174,7 @@ fn caller_uri_of(header: HeaderName, value: &str) -> Option<UriRef<'_>> {
 }
 
 /// The numbers for which the next network may take the user part of a URI.
-fn forms_of(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> SmallVec<[String; 2]> {
+fn forms_of(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> SmallVec<String, 2> {
     let user = bare_user(uri.user().unwrap_or(""), uri.is_phone());
     let mut forms = forms_of_user(source, field, &user);
     let is_global = translated(source, field, &user).starts_with('+');
@@ -185,18 +185,18 @@ fn forms_of(source: &TrunkConfig, field: Field, uri: UriRef<'_>) -> SmallVec<[St
 }
 
 /// The same for a bare user part without a `phone-context`.
-fn forms_of_user(source: &TrunkConfig, field: Field, user: &str) -> SmallVec<[String; 2]> {
+fn forms_of_user(source: &TrunkConfig, field: Field, user: &str) -> SmallVec<String, 2> {
     let number = translated(source, field, user);
     if let Some(digits) = without_stray_signs(&number) {
-        return smallvec![digits.clone(), translated(source, field, &digits)];
+        return SmallVec::from([digits.clone(), translated(source, field, &digits)]);
     }
-    let Some(digits) = without_separators(user) else { return smallvec![number] };
+    let Some(digits) = without_separators(user) else { return SmallVec::from([number]) };
     let plain = translated(source, field, &digits);
     // A translation may expect the separators, and the `(0)` of `0049(0)30` is no digit.
     if number != user || percent_decode(user).contains("(0)") {
-        return smallvec![number, plain];
+        return SmallVec::from([number, plain]);
     }
-    smallvec![plain]
+    SmallVec::from([plain])
 }
 
 fn translated(source: &TrunkConfig, field: Field, user: &str) -> String {

@@ -154,7 +154,7 @@ impl RouteIndex {
 }
 
 /// Merges sorted lists, and yields each index once.
-pub(super) struct Candidates<'a>(SmallVec<[&'a [usize]; 6]>);
+pub(super) struct Candidates<'a>(SmallVec<&'a [usize], 6>);
 
 impl Iterator for Candidates<'_> {
     type Item = usize;

@@ -222,7 +222,7 @@ impl Table {
 
     /// Current figures of the limits by caller and by called number, and the number of calls that
     /// were not counted because the table of users was full.
-    pub fn caller_status(&self) -> (SmallVec<[CallerStatus; 4]>, u64) {
+    pub fn caller_status(&self) -> (SmallVec<CallerStatus, 4>, u64) {
         (self.callers.status(), self.callers.uncounted())
     }
 }

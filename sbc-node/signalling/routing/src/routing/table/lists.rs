@@ -112,8 +112,8 @@ impl Table {
         seeker: Seeker<'_>,
         numbers: &Numbers,
         rng: &mut impl Rng,
-    ) -> SmallVec<[&Arc<Trunk>; 4]> {
-        let mut trunks: SmallVec<[&Arc<Trunk>; 4]> = SmallVec::new();
+    ) -> SmallVec<&Arc<Trunk>, 4> {
+        let mut trunks: SmallVec<&Arc<Trunk>, 4> = SmallVec::new();
         for step in lists.iter().flat_map(TargetList::steps) {
             let groups = step.iter().filter_map(|t| Some((t.weight, self.listed(t)?))).collect();
             for group in weighted_order(groups, rng) {
