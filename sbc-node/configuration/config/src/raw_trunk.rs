@@ -283,7 +283,7 @@ trunk_keys! {
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     [NoDialogs] max_duration: Option<Span> => max_duration,
     /// Both parties hear a short tone this long before `max-duration` ends their call. Default: none.
-    [NoMedia] max_duration_warning: Option<Span> => max_duration_warning,
+    [NoMedia] max_duration_warning: Option<Spanned<Span>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     [Obeyed] ring_timeout: Option<Span> => ring_timeout,
     /// Call quality alarms to suppress: any of `"calls-to"`, `"calls-from"`, `"asr"`, `"mos"`,

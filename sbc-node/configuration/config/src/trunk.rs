@@ -167,10 +167,24 @@ fn one(
         register: raw.register.iter().map(|r| register(cx, r, raw)).collect(),
         failover: failover(cx, &raw.failover),
         session_timer: session_timer(cx, &raw.session_timer),
+        max_duration_warning: duration_warning(cx, raw),
         ..TrunkConfig::new(raw.name.get_ref(), interface)
     };
     raw.copy_plain_keys(&mut config);
     config
+}
+
+fn duration_warning(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<Duration> {
+    let warning = raw.max_duration_warning.as_ref()?;
+    let before = warning.get_ref().0;
+    let is_too_long = raw.max_duration.is_some_and(|limit| before >= limit.0);
+    if before < Duration::from_secs(1) || is_too_long {
+        cx.problem(
+            warning.span(),
+            "max-duration-warning is at least 1s, and less than max-duration",
+        );
+    }
+    Some(before)
 }
 
 fn charging_vector(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<VectorPolicy> {

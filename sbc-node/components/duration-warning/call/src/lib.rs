@@ -7,6 +7,8 @@
 //! |---|---|
 //! | another node takes the call over | only if the former node had failed before that time |
 //! | a transfer makes a new call | only to a party that was not connected at that time |
+//!
+//! The second rule assumes that the tone was due at the same time in the call before the transfer.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `[[sound]]`, and the keys of trunks and routes for audio.
 
 use sbc_contract::media::{AudioCodec, Mos};
-use sbc_contract::routing::DtmfMode;
+use sbc_contract::routing::{DtmfMode, TrunkConfig};
 
 use super::*;
 
@@ -26,6 +26,13 @@ fn a_trunk_gets_its_codecs_dtmf_mode_and_announcements() {
 }
 
 #[test]
+fn a_duration_warning_brings_its_tone() {
+    let config = good(&with_pbx("max-duration = \"1h\"\nmax-duration-warning = \"30s\""));
+    assert_eq!(config.routing.trunks[0].max_duration_warning, Some(Duration::from_secs(30)));
+    assert_eq!(config.media.sounds[TrunkConfig::WARNING_TONE].duration_ms(), 400);
+}
+
+#[test]
 fn a_status_comes_before_its_word_and_a_word_before_other() {
     let keys = "announce = { other = \"ring\", Busy = \"busy\", 600 = \"everywhere\" }";
     let sounds = RING.replace("ring", "busy") + &RING.replace("ring", "everywhere");
@@ -46,6 +53,8 @@ fn what_cannot_work_is_named() {
         ("announce = { 407 = \"ring\" }", "407 is not a refusal that a caller hears"),
         ("announce = { engaged = \"ring\" }", "\"engaged\" is neither a status nor busy"),
         ("rtp-keepalive = \"20ms\"", "rtp-keepalive is from 1s to 5m"),
+        ("max-duration-warning = \"0s\"", "max-duration-warning is at least 1s"),
+        ("max-duration = \"1m\"\nmax-duration-warning = \"60s\"", "less than max-duration"),
         ("min-mos = 36.0", "a MOS is between 1 and 4.5"),
         ("[[sound]]\nname = \"ring\"\ntones = \"425/100\"", "there are two sounds \"ring\""),
         ("[[sound]]\nname = \"none\"", "a sound has either file or tones"),

@@ -11,6 +11,7 @@ use crate::contract::{AudioEventKind, DIGITS_MAX, DtmfDigits, GatherEnd, Obstacl
 use crate::env::Cx;
 use crate::media::{Digit, Play, PlayMode, Side};
 use crate::offer_answer::Media;
+use crate::routing::TrunkConfig;
 use crate::service::{self, ServedCall};
 use crate::view::{CallView, FeatureCommand, Progress};
 
@@ -82,6 +83,10 @@ impl Services {
         let play = self.of_mut(side).play.take_if(|play| play.began_ms == began_ms)?;
         // The callee's audio has ended ringback. The next 180 begins it again (RFC 3960 §3.2).
         if play.mode == PlayMode::Until {
+            return None;
+        }
+        // No application has asked for the warning tone.
+        if *play.sound == *TrunkConfig::WARNING_TONE {
             return None;
         }
         if call.progress() != Progress::Up {

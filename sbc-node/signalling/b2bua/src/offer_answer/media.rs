@@ -9,6 +9,7 @@ use crate::call::{
 };
 use crate::contract::RecordingState;
 use crate::media::{MediaId, Play, Side};
+use crate::routing::TrunkConfig;
 
 /// The media session of a call.
 #[derive(Debug)]
@@ -149,7 +150,10 @@ impl Media {
     }
 
     pub(crate) fn playback_began(&mut self, side: Side, play: Play) {
-        self.services_expected();
+        // The warning tone is no application's prompt, so DTMF goes on passing as it did.
+        if *play.sound != *TrunkConfig::WARNING_TONE {
+            self.services_expected();
+        }
         self.services.get_or_insert_default().of_mut(side).play = Some(play);
     }
 

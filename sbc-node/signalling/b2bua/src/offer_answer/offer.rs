@@ -282,6 +282,7 @@ impl Media {
             terminates: self.may_be_recorded
                 || self.has_one_dialog
                 || processing::reads_audio(p.writer, p.reader)
+                || processing::may_play_warning(p.writer, p.reader)
                 || p.writer.sdp.is_stand_in(),
             reader: p.reader,
             writer_sdp: &writer_sdp,

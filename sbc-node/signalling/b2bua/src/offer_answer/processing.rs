@@ -161,6 +161,11 @@ pub(crate) fn reads_audio(one: &Leg, other: &Leg) -> bool {
     reads(one) || reads(other)
 }
 
+/// Whether the relay may have to play the tone of `max-duration-warning` to two legs. It needs their SRTP keys for that.
+pub(super) fn may_play_warning(one: &Leg, other: &Leg) -> bool {
+    [one, other].iter().any(|leg| leg.trunk.config.max_duration_warning.is_some())
+}
+
 /// Whether the trunks of two legs may have the relay change the packets between them.
 pub(super) fn may_convert(one: &Leg, other: &Leg) -> bool {
     reads_audio(one, other) || fax::lacks_t38(one) || fax::lacks_t38(other)

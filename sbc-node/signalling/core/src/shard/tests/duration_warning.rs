@@ -48,6 +48,7 @@ fn both_parties_hear_one_tone_before_the_limit() {
     assert_eq!(take_tones(&mut w), NOBODY);
     w.ms(1_000);
     assert_eq!(take_tones(&mut w), BOTH);
+    assert!(w.audio.is_empty(), "the end of the tone is no event for applications");
     w.ms(9_000);
     assert_eq!(take_tones(&mut w), NOBODY);
     w.ms(5_000);

@@ -131,6 +131,19 @@ fn srtp_keys_pass_end_to_end_without_a_setting() {
 }
 
 #[test]
+fn the_relay_has_the_srtp_keys_of_a_call_with_a_duration_warning() {
+    let mut settings = Settings::new();
+    settings.one.max_duration_warning = Some(std::time::Duration::from_secs(10));
+    let mut w = settings.begin();
+    let invite = call(&mut w, &sdes(KEY));
+    assert!(!body(&invite).contains(KEY));
+    answered(&mut w, invite, &sdes(OTHER_KEY));
+    for side in Side::BOTH {
+        assert!(matches!(protection(&w, side).keys, Keys::Sdes(_)));
+    }
+}
+
+#[test]
 fn rfc5763_a_browser_calls_a_plain_trunk() {
     let mut w = World::new();
     let invite = call(&mut w, &browser("actpass"));
