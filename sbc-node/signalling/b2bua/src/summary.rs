@@ -59,11 +59,11 @@ pub fn summarise(call: CallView<'_>) -> CallSummary {
 fn queue(call: CallView<'_>) -> Option<QueueEntry> {
     let entry = call.facts.billing().queue.as_deref();
     let Some(room) = call.waiting_room() else {
-        return entry.filter(|_| call.is_offer()).cloned();
+        return if call.is_offer() { entry.cloned() } else { None };
     };
     // The queue entry still names an agent that has not answered.
     let is_calling = call.phase.transfer().is_some();
-    let agent = entry.filter(|_| is_calling).and_then(|entry| entry.agent.clone());
+    let agent = if is_calling { entry.and_then(|entry| entry.agent.clone()) } else { None };
     Some(QueueEntry { agent, ..QueueEntry::new(room.user.as_ref()?.into(), QueueOutcome::Other) })
 }
 

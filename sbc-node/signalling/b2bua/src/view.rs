@@ -238,7 +238,8 @@ impl<'a> CallView<'a> {
 
     /// The ring group whose members are being called.
     pub(crate) fn ring_group(self) -> Option<&'a UserId> {
-        self.setup()?.search.redirections.group().filter(|_| !self.is_offer())
+        let group = self.setup()?.search.redirections.group()?;
+        if self.is_offer() { None } else { Some(group) }
     }
 
     /// Whether the SBC is carrying out a transfer for a side.

@@ -77,8 +77,12 @@ impl Cdr {
             entry.agent = None;
         }
         let has_waited = self.b.as_ref().is_some_and(|b| *b.trunk == *TrunkConfig::WAITING_ROOM);
-        let since_ms = self.answered_ms.filter(|_| has_waited).map(|at_ms| entry.since_ms(at_ms));
-        Some((entry, since_ms.map_or(0, |since_ms| self.ended_ms.saturating_sub(since_ms))))
+        let waited_ms = if has_waited && let Some(answered_ms) = self.answered_ms {
+            self.ended_ms.saturating_sub(entry.since_ms(answered_ms))
+        } else {
+            0
+        };
+        Some((entry, waited_ms))
     }
 
     /// A sentence for operators about who or what ended the call.

@@ -122,13 +122,13 @@ impl Replaced {
         let billed = billed.into_iter().flatten().map(|aor| UserId::new(&**aor));
         let users = near.user.iter().chain(&far.user).cloned().chain(billed).collect();
         let waits = is(&record.a) && *record.b.trunk == *TrunkConfig::WAITING_ROOM;
-        let waits_in = record.billing.queue.as_ref().filter(|_| waits).map(|entry| {
+        let waits_in = if waits && let Some(entry) = &record.billing.queue {
             let since_ms = entry.since_ms(record.answered_ms);
-            Box::new((
-                entry.queue.clone(),
-                InheritedPosition { call: CallRef(record.id.0), since_ms },
-            ))
-        });
+            let position = InheritedPosition { call: CallRef(record.id.0), since_ms };
+            Some(Box::new((entry.queue.clone(), position)))
+        } else {
+            None
+        };
         record.early.is_none().then(|| Replaced {
             near: of(near),
             far: of(far),

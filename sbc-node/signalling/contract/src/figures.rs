@@ -28,7 +28,7 @@ impl Billing {
 
     /// The queue and the agent of such a call.
     pub fn offer(&self) -> Option<Box<crate::queues::QueueEntry>> {
-        self.queue.as_ref().filter(|_| self.is_offer()).cloned()
+        if self.is_offer() { self.queue.clone() } else { None }
     }
 }
 

@@ -150,7 +150,7 @@ impl Facts {
 
     /// The party that has ended the call here, if the replicated state may still have its record.
     pub(crate) fn end_of_record(&self) -> Option<EndedBy> {
-        self.ended_by.filter(|_| self.written != Written::Never)
+        if self.written == Written::Never { None } else { self.ended_by }
     }
 
     /// `None` while the call goes on, and after it has left for another node.

@@ -175,8 +175,10 @@ impl Leg {
     /// Notes a request over a connection, and says whether it has come before: to this node, or, if it has
     /// outlived its connection, to any. Its transaction has ended with its response.
     pub(crate) fn is_repeated(&mut self, flow: &Flow, seq: u32) -> bool {
-        let last_seq = self.recovery.last_seq.as_mut().filter(|_| flow.transport.is_reliable());
-        let Some(last_seq) = last_seq else { return false };
+        if !flow.transport.is_reliable() {
+            return false;
+        }
+        let Some(last_seq) = self.recovery.last_seq.as_mut() else { return false };
         let is_known = flow.conn.is_none() && self.dialog.remote_seq == Some(seq);
         let is_last = *last_seq == seq;
         *last_seq = seq.max(*last_seq);

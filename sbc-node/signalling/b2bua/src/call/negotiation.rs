@@ -353,7 +353,10 @@ impl Negotiation {
             self.keep_tagged_stream(sdp);
         }
         let text = sdp.to_bytes();
-        let origin = sdp.origin().filter(|_| self.is_own(sdp));
+        if !self.is_own(sdp) {
+            return text;
+        }
+        let origin = sdp.origin();
         match origin.and_then(|origin| origin.address.parse().ok()) {
             Some(address) if self.sent.as_ref() != Some(&text) => {
                 sdp.set_origin("-", self.session, self.version, address);
@@ -369,7 +372,10 @@ impl Negotiation {
         let State::Stable(Agreed { ours, .. }) = &before.state else { return };
         let is_same = |revised: &Bytes| {
             let (known, mut sdp) = (Sdp::parse(ours).ok()?, Sdp::parse(revised).ok()?);
-            let origin = known.origin().filter(|_| before.is_own(&known))?;
+            if !before.is_own(&known) {
+                return None;
+            }
+            let origin = known.origin()?;
             let (version, address) = (origin.version.parse().ok()?, origin.address.parse().ok()?);
             sdp.set_origin("-", self.session, version, address);
             Some(sdp.to_bytes() == *ours)

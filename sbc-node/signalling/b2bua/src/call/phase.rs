@@ -132,7 +132,11 @@ impl Phase {
     /// Whether a request belongs to an early dialog that the caller has with the SBC alone.
     pub(crate) fn is_own_early_dialog(&self, request: &Message) -> bool {
         let Phase::Setup(setup) = self else { return false };
-        let tag = setup.own_dialog.as_deref().filter(|_| setup.committing().is_none());
+        // Once a target has answered, the dialog is no longer with the SBC alone.
+        if setup.committing().is_some() {
+            return false;
+        }
+        let tag = setup.own_dialog.as_deref();
         self.has_one_early_dialog() || (tag.is_some() && tag == request.to_tag())
     }
 

@@ -223,9 +223,10 @@ impl Call {
     /// Remembers the caller's name for a transfer, if the From of the answered leg `b` has an account.
     pub(super) fn note_caller_behind_account(&mut self, b: &Leg) {
         let to = &b.trunk.config;
-        let Some(setup) = self.phase.setup_mut().filter(|_| to.dialect.from_user.is_some()) else {
+        if to.dialect.from_user.is_none() {
             return;
-        };
+        }
+        let Some(setup) = self.phase.setup_mut() else { return };
         let hop = setup.search.plan.targets.iter().find(|hop| hop.trunk.id == b.trunk.id);
         let name = hop.and_then(|hop| dialect::caller_behind(&b.dialog.local, to, &hop.numbers));
         let shown = &mut self.identities[slot(Side::A)].shown;

@@ -125,7 +125,7 @@ impl Call {
         let Some(owed) = held.answered.owed_ack() else { return };
         held.answered.client_seq = 0;
         if let Some(mut b) = self.agent(Side::B) {
-            let answer = b.leg.sdp.local().filter(|_| owed.needs_answer).cloned();
+            let answer = if owed.needs_answer { b.leg.sdp.local().cloned() } else { None };
             b.acknowledge(cx, owed.seq, answer);
         }
     }

@@ -215,7 +215,9 @@ impl CallTable {
                         && call.facts.billing().transfer_of == Some(record.id)
                 })
             };
-            if let Some(key) = holder.filter(is_undone).filter(|_| !record.has_handed_over(side)) {
+            if let Some(key) = holder.filter(is_undone)
+                && !record.has_handed_over(side)
+            {
                 self.with(cx, key, end_without_record);
             }
         }

@@ -121,9 +121,9 @@ impl CallTable {
 
     /// Makes the call of the target and of the transferee in call `by`.
     fn join(&mut self, cx: &mut Cx<'_>, by: CallKey, target: Target) {
-        let Some(hint) = self.get(by).map(|call| call.hint).filter(|_| self.awaits_target(by))
-        else {
-            return release(cx, by, target);
+        let hint = match self.get(by) {
+            Some(call) if self.awaits_target(by) => call.hint,
+            Some(_) | None => return release(cx, by, target),
         };
         let ended_ms = target.ended_ms;
         let context = self.get(by).map(queue_entry::context_of_transferee).unwrap_or_default();

@@ -143,8 +143,9 @@ impl CallTable {
 fn parked_name(call: CallView<'_>, slot: &UserId) -> Option<Arc<str>> {
     let shown = call.waiting_name()?;
     let name = NameAddr::from_value(shown).ok()?;
-    let Some(user) = name.uri().ok()?.user().filter(|_| !identity::is_nobody(&name)) else {
-        return Some(shown.into());
+    let user = match name.uri().ok()?.user() {
+        Some(user) if !identity::is_nobody(&name) => user,
+        Some(_) | None => return Some(shown.into()),
     };
     let uri = format!("sip:{user}@{}", slot.domain());
     Some(NameAddr::new(name.display_raw, &uri, "").to_string().into())

@@ -11,8 +11,11 @@ use crate::view::CallView;
 /// its call with an agent.
 pub(super) fn context_of_transferee(call: CallView<'_>) -> Vec<ContextHeader> {
     let is_caller = call.phase.transfer().is_some_and(|transfer| transfer.by == Side::B);
-    let entry = call.facts.billing().queue.as_ref().filter(|_| is_caller);
-    entry.map(|entry| entry.context.clone()).unwrap_or_default()
+    if is_caller && let Some(entry) = &call.facts.billing().queue {
+        entry.context.clone()
+    } else {
+        Vec::new()
+    }
 }
 
 /// The queue entry of the party to which the caller of this call leaves its position; `None` unless it waits.

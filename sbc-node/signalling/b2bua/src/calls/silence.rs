@@ -76,7 +76,9 @@ impl Call {
 
     /// The call would end now, but has to wait for a majority. It is not billed for that wait.
     pub(super) fn wait_in_silence(&mut self, cx: &mut Cx<'_>, cause: EndCause) {
-        let timeout = cx.env.config.calls.media_timeout.filter(|_| cause == EndCause::MediaTimeout);
+        // After a media timeout, the call has already been silent for that long.
+        let timeout =
+            if cause == EndCause::MediaTimeout { cx.env.config.calls.media_timeout } else { None };
         self.fall_silent(cx, timeout.unwrap_or_default());
     }
 

@@ -130,10 +130,8 @@ pub(crate) fn contact_at(
     text.push(':');
     push_number(&mut text, listener.advertise_port);
     // `sips:` already means TLS, and `transport=tls` is deprecated (RFC 3261 §26.2.2).
-    let said = listener.transport.uri_param();
-    if let Some(transport) =
-        said.filter(|_| !secure || listener.transport.plain() != Transport::Tls)
-    {
+    let is_implied = secure && listener.transport.plain() == Transport::Tls;
+    if !is_implied && let Some(transport) = listener.transport.uri_param() {
         text.push_str(";transport=");
         text.push_str(transport);
     }

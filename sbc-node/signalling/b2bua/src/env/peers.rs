@@ -85,7 +85,8 @@ impl Peers {
 
     pub(crate) fn found(&self, now: Instant, peer: PeerHost) -> Option<Flow> {
         let asked = self.asked.get(&peer)?;
-        asked.found.filter(|_| now.saturating_duration_since(asked.at) < ASK_EVERY)
+        let is_recent = now.saturating_duration_since(asked.at) < ASK_EVERY;
+        if is_recent { asked.found } else { None }
     }
 
     /// Another shard has a connection from a peer. Returns the legs that waited for it; they are returned once.

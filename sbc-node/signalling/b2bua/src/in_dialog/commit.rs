@@ -217,7 +217,7 @@ pub(crate) fn retry_withheld_changes(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
 /// The write that the hand-over of a transfer waits for.
 fn hand_over_write(call: CallView<'_>) -> Option<StoreId> {
     let transfer = call.phase.up()?.transfer.as_ref()?;
-    transfer.commit.filter(|_| matches!(transfer.target, TransferTarget::Answered(_)))
+    if matches!(transfer.target, TransferTarget::Answered(_)) { transfer.commit } else { None }
 }
 
 /// Whether a 2xx waits for this write at an address that is gone.

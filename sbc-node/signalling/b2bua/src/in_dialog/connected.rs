@@ -37,7 +37,7 @@ impl Parties<'_> {
         let announced = &self.identities[slot(side)];
         let known = announced.from.as_deref().unwrap_or(&writer.dialog.remote);
         let other_name = !is_same(known, &from) && may_claim(cx, side, writer, &from);
-        let asserts = asserted(request).filter(|_| trunk.config.trusted);
+        let asserts = if trunk.config.trusted { asserted(request) } else { None };
         let other_party = asserts.is_some() && asserts != announced.asserted;
         let known = NameAddr::from_value(known).ok();
         let same_user = known.is_some_and(|known| user_of(&known) == user_of(&from));
@@ -130,7 +130,10 @@ fn user_of<'a>(name: &NameAddr<'a>) -> Option<&'a str> {
 /// Whether a side may change its From within its dialog. A registered phone may use only the
 /// names of its user, as in its INVITE.
 fn may_claim(cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
-    let registrar = cx.users.registrar.as_ref().filter(|_| leg.trunk.config.users);
+    if !leg.trunk.config.users {
+        return true;
+    }
+    let registrar = cx.users.registrar.as_ref();
     let Some((registrar, config)) = registrar.zip(cx.env.config.registrar.as_ref()) else {
         return true;
     };

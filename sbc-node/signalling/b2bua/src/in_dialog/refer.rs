@@ -339,7 +339,10 @@ impl Bridge<'_> {
         let theirs = pending.request.cseq().map_or(0, |c| c.number);
         let is_sent =
             self.pass_on(cx, DialogRef { call: self.key, side, fork: 0 }, pending, &headers);
-        let ours = self.leg(side.other()).filter(|_| is_sent).map(|other| other.dialog.local_seq);
+        if !is_sent {
+            return;
+        }
+        let ours = self.leg(side.other()).map(|other| other.dialog.local_seq);
         if let (Some(ours), Some(up)) = (ours, self.phase.up_mut()) {
             if up.refers.len() >= REFERS_MAX {
                 up.refers.remove(0);

@@ -28,11 +28,13 @@ impl Bridge<'_> {
     /// Sends our own refresh, now or once no offer is open: an UPDATE if that is enough and the peer
     /// supports it, or else a re-INVITE.
     pub(crate) fn refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8) {
+        if matches!(*self.phase, Phase::Ending(_)) {
+            return;
+        }
         let is_blocked =
             self.phase.up().is_some() && self.view().pending_offer(side, false).is_some();
-        let is_ending = matches!(*self.phase, Phase::Ending(_));
         let is_passing = self.phase.up().is_some() && is_in_transit(cx, self.view());
-        let Some(mut agent) = self.agent(side, fork).filter(|_| !is_ending) else { return };
+        let Some(mut agent) = self.agent(side, fork) else { return };
         if is_blocked {
             return agent.back_off(cx);
         }
@@ -133,7 +135,8 @@ impl Bridge<'_> {
         let own = Request::own(side, method, ExchangeKind::Refresh);
         let request = Request { fork, crossing: identity.as_ref(), ..own };
         if !self.start_exchange(cx, request, |_| body::of_sdp(sdp))
-            && let Some(leg) = self.leg_mut(side).filter(|_| is_up)
+            && is_up
+            && let Some(leg) = self.leg_mut(side)
         {
             leg.dialog.refresh_failed(cx.now);
         }

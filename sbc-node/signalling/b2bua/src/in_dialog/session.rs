@@ -33,16 +33,17 @@ impl Bridge<'_> {
         let request = &pending.request;
         let is_invite = pending.is_invite();
         let is_up = self.phase.up().is_some();
-        let crossing = self.crossing(cx, side.other(), fork).filter(|_| is_invite && is_up);
-        if let Some(Err(refuse)) =
-            crossing.map(|crossing| demands::carried(request, crossing.from, crossing.to))
+        if is_invite
+            && is_up
+            && let Some(crossing) = self.crossing(cx, side.other(), fork)
+            && let Err(refuse) = demands::carried(request, crossing.from, crossing.to)
         {
             return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
         }
         let offer = body::sdp(request);
         let negotiates = is_invite || offer.is_some();
         let is_ahead = side == Side::B && !is_invite && self.negotiator(fork).is_callee_ahead(cx);
-        let open = self.phase.open_invite(side, fork, is_invite).filter(|_| !is_ahead);
+        let open = if is_ahead { None } else { self.phase.open_invite(side, fork, is_invite) };
         let open = open.or_else(|| self.view().pending_offer(side, true));
         let is_outdated = offer.as_ref().is_some_and(|offer| self.refreshes_former(side, offer));
         let open = open.or(is_outdated.then_some(OpenOffer::Ours));
@@ -226,7 +227,8 @@ impl Bridge<'_> {
         let by_invite = exchange.request.is_invite();
         // The early dialog may have ended in the meantime, whichever side made the offer.
         let is_accepted = status < 300 && self.leg_at(Side::B, fork).is_some();
-        let Some(mut agent) = self.agent(to, fork).filter(|_| is_accepted) else {
+        let agent = if is_accepted { self.agent(to, fork) } else { None };
+        let Some(mut agent) = agent else {
             self.negotiator(fork).roll_back(cx);
             self.relay_final(cx, exchange, message, None);
             return None;

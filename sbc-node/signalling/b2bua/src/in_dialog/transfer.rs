@@ -266,15 +266,23 @@ impl Bridge<'_> {
             Side::A => other.user.as_ref().or(payer.as_ref()),
             Side::B => payer.as_ref().or(other.user.as_ref()),
         };
-        let tenant = config.filter(|_| user.is_some()).and_then(|it| it.policy.tenant_of(user));
+        let tenant =
+            if user.is_some() { config.and_then(|it| it.policy.tenant_of(user)) } else { None };
         let tenant = tenant.map(Into::into);
         let is_bot = cx.is_internal(&leg.hop);
-        let client = payer.filter(|_| is_bot && side == Side::B).and_then(|user| {
-            let is_present = other.user.as_ref() == Some(&user);
-            let trunk =
-                if is_present { &other.trunk } else { trunk_of_payer(cx, self.facts.billing())? };
-            Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
-        });
+        let client = if is_bot && side == Side::B {
+            payer.and_then(|user| {
+                let is_present = other.user.as_ref() == Some(&user);
+                let trunk = if is_present {
+                    &other.trunk
+                } else {
+                    trunk_of_payer(cx, self.facts.billing())?
+                };
+                Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
+            })
+        } else {
+            None
+        };
         let initiation = if is_bot { Initiation::BotTransfer } else { Initiation::TrunkTransfer };
         Some((Owner { outsider: Some(Outsider { tenant, client }), ..owner }, initiation))
     }

@@ -58,7 +58,9 @@ impl Originator {
             let entry = config.users.owner(user.aor());
             // A PBX that passes on foreign callers may put anybody in From.
             caller.is_user = !entry.is_some_and(|entry| entry.foreign_callers);
-            caller.number = caller_id_of(cx, user).filter(|_| caller.is_user);
+            if caller.is_user {
+                caller.number = caller_id_of(cx, user);
+            }
             // Only an authenticated name is asserted (RFC 3325 §5).
             caller.asserted = config.policy.auth.as_ref().map(|_| escape_user(user.name()));
         }
@@ -303,5 +305,8 @@ pub(crate) fn public_number_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
 /// The application that has to decide about a call before it goes to the targets of `plan`. None is
 /// asked for an emergency call, or if the script has decided.
 pub(crate) fn application_for(plan: &Plan, decision: &Decision) -> Option<Arc<str>> {
-    plan.control.clone().filter(|_| !plan.emergency && decision.follows_routes())
+    if plan.emergency || !decision.follows_routes() {
+        return None;
+    }
+    plan.control.clone()
 }

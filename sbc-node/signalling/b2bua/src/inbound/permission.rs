@@ -98,10 +98,12 @@ impl Originator {
     ) -> Result<(), Refuse> {
         self.check_lock(cx, initiation, query.method.unwrap_or(&Method::Invite))?;
         // No route bars a target that the script or an application has chosen.
-        match self.owner().outsider.as_ref().filter(|_| decision.follows_routes()) {
-            Some(outsider) => Ok(check_barring(cx, outsider, query)?),
-            None => Ok(()),
+        if let Some(outsider) = &self.owner().outsider
+            && decision.follows_routes()
+        {
+            check_barring(cx, outsider, query)?;
         }
+        Ok(())
     }
 
     /// Refuses the act of a user that is locked or removed. A password proves nothing here: the request may

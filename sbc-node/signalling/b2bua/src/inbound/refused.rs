@@ -135,10 +135,13 @@ pub fn registration(
     let why = cx.users.registrar.as_ref().and_then(|r| r.why_refused(message, answer));
     let Some(why) = why else { return };
     report(cx, flow, message, &Answered { status: answer.status, data: Some(data) }, |cx| {
-        let guard = cx.env.config.guard.as_ref().filter(|_| answer.wrong_password);
-        match guard.and_then(|guard| guard.wrong_passwords(flow.remote.ip())) {
-            Some(count) => format!("{why} ({count})"),
-            None => why,
+        if answer.wrong_password
+            && let Some(guard) = &cx.env.config.guard
+            && let Some(count) = guard.wrong_passwords(flow.remote.ip())
+        {
+            format!("{why} ({count})")
+        } else {
+            why
         }
     });
 }

@@ -112,7 +112,7 @@ pub(crate) fn user_in_record(
     }
     // The earlier release wrote the first domain into the To of every phone that it called.
     let billed = billing.user.as_deref().or(billing.called_user.as_deref()).map(UserId::new);
-    let billed = billed.filter(|_| registrar.policy().tenants);
+    let billed = if registrar.policy().tenants { billed } else { None };
     let domain = billed.as_ref().map_or(uri.host(), UserId::domain);
     let name =
         if side == Side::B && !billing.number.is_empty() { &*billing.number } else { &*named };

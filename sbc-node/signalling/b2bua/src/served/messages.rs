@@ -48,7 +48,9 @@ pub(super) fn envelope(
     let host = Host::Name(domain.into());
     let numbers = hop.map(|hop| &hop.numbers);
     let mut name = String::new();
-    match identity::shown_name(request, to).filter(|_| numbers.is_none_or(|n| !n.anonymous)) {
+    let is_anonymous = numbers.is_some_and(|n| n.anonymous);
+    let shown = if is_anonymous { None } else { identity::shown_name(request, to) };
+    match shown {
         Some(mut shown) => {
             if let Some(numbers) = numbers {
                 shown = tenancy::without_extension(shown, numbers);
@@ -114,8 +116,10 @@ pub(super) fn store(cx: &mut Cx<'_>, ask: &Ask, salt: u64) -> PresenceReply {
 pub(super) fn copy_for_sleeping(cx: &mut Cx<'_>, ask: &Ask, salt: u64) -> PresenceReply {
     let mut sleeping = contacts(cx, &ask.aor);
     sleeping.retain(|contact| contact.push.is_some());
-    let presence = cx.users.presence.as_mut().filter(|_| !sleeping.is_empty());
-    let (Some(presence), Some(envelope)) = (presence, &ask.envelope) else {
+    if sleeping.is_empty() {
+        return PresenceReply::new(480, "");
+    }
+    let (Some(presence), Some(envelope)) = (&mut cx.users.presence, &ask.envelope) else {
         return PresenceReply::new(480, "");
     };
     let phones = Some(sleeping.iter().map(phone_key).collect());
@@ -241,7 +245,10 @@ pub(super) fn delivered(cx: &mut Cx<'_>, transaction: u64, outcome: NotifyResult
     }
     // A mobile system suspends an app without closing its connection.
     let is_silent = matches!(outcome, NotifyResult::Silent | NotifyResult::Unsent);
-    if let Some(target) = PushTarget::of(&contact.uri).filter(|_| pending.may_wake && is_silent) {
+    if pending.may_wake
+        && is_silent
+        && let Some(target) = PushTarget::of(&contact.uri)
+    {
         push::wake_for_message(cx, &aor, target);
     }
 }

@@ -39,7 +39,8 @@ pub fn takes(
     let unrouted = matches!(plan, Err(refuse) if refuse.cause == Some(RejectCause::NoRoute));
     let to_phones =
         matches!(plan, Ok(plan) if plan.targets.iter().all(|hop| hop.trunk.config.users));
-    let route_to_phones = plan.as_ref().ok().filter(|_| to_phones).map(|plan| (routed, plan));
+    let route_to_phones =
+        if to_phones && let Ok(plan) = plan { Some((routed, plan)) } else { None };
     let served = match message.method() {
         // Other phones do not serve what a phone asks of its server, unless the operator says so.
         Some(Method::Subscribe) if Package::of(message).is_none() => {
@@ -144,7 +145,7 @@ pub(super) fn allowed(
         let may_watch = sender.trunk.config.trusted && audience != Audience::User;
         let trusted = may_watch || message.method() == Some(&Method::Message);
         // Its subscription must not follow the phones of a user that it names in From.
-        let own = own.filter(|_| message.method() != Some(&Method::Subscribe));
+        let own = if message.method() == Some(&Method::Subscribe) { None } else { own };
         return if trusted { Ok(own) } else { Err(PresenceReply::new(403, "")) };
     }
     let is_unproven = config.policy.auth.is_some() && sender.user.is_none();
@@ -285,7 +286,10 @@ pub struct Relayed<'a> {
 pub fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
     let Relayed { pending, request, from, plan, to, is_taken } = *relayed;
     let keeps = cx.users.presence.as_ref().is_some_and(|p| p.policy().messages.count > 0);
-    let Some(config) = cx.env.config.registrar.as_ref().filter(|_| keeps) else { return false };
+    if !keeps {
+        return false;
+    }
+    let Some(config) = cx.env.config.registrar.as_ref() else { return false };
     if request.method() != Some(&Method::Message) || (is_taken && config.policy.push.is_none()) {
         return false;
     }

@@ -212,7 +212,7 @@ impl Responder<'_> {
         let written = self.media.pass(cx, passing)?;
         let Some(first) = first else { return Ok(needed.then_some(written)) };
         let kept = self.media.confirm_first_answer(cx, (&mut *self.a, &*leg), first);
-        Ok(kept.filter(|_| self.repeats_answer()))
+        Ok(if self.repeats_answer() { kept } else { None })
     }
 
     /// Like [`Responder::final_sdp`] for an early dialog in which an UPDATE or PRACK has changed the
@@ -231,14 +231,14 @@ impl Responder<'_> {
         let is_in_force = !self.setup.offered || self.media.is_wholly_of(*fork);
         if first.is_none() && has_early_sdp && is_in_force {
             if !offer_answer.is_caller_unaware || self.media.is_renegotiating() {
-                return Ok(self.a.sdp.in_force().0.filter(|_| is_needed).cloned());
+                return Ok(if is_needed { self.a.sdp.in_force().0.cloned() } else { None });
             }
             first = Some(FirstAnswer::of(self.a));
         }
         let written = self.media.pass_changed_session(cx, (&mut *self.a, &mut *leg))?;
         if let Some(first) = first {
             let kept = self.media.confirm_first_answer(cx, (&mut *self.a, &*leg), first);
-            return Ok(kept.filter(|_| is_needed));
+            return Ok(if is_needed { kept } else { None });
         }
         // Another fork has had the media since, so leg A has lost the session of this dialog.
         if has_early_sdp {

@@ -127,7 +127,8 @@ impl Dialer<'_> {
         // call.
         let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
         trying.ring = settings.ring();
-        if let Some(to) = settings.always.as_ref().filter(|_| !is_member)
+        if !is_member
+            && let Some(to) = settings.always.as_ref()
             && !self.is_from_target(cx, &called, to)
         {
             let followed = is_alone

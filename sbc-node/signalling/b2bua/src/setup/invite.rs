@@ -78,9 +78,11 @@ impl Accepted {
     /// The replaced call may be internal to the PBX, so the PBX decides. `false` if the caller is
     /// not a phone or its call is not routed to a PBX.
     pub(crate) fn replaces_elsewhere(&mut self, name: DialogName) -> bool {
+        if !self.originator.trunk().config.users {
+            return false;
+        }
         let pbx = self.plan.targets.iter().find(|hop| !hop.trunk.config.users);
-        let pbx = pbx.filter(|_| self.originator.trunk().config.users).map(|hop| hop.trunk.clone());
-        let Some(pbx) = pbx else { return false };
+        let Some(pbx) = pbx.map(|hop| hop.trunk.clone()) else { return false };
         self.plan.targets.retain(|hop| hop.trunk.id == pbx.id);
         self.replaced =
             Some(Replaced { near: Some((pbx.name().clone(), name)), ..Replaced::default() });

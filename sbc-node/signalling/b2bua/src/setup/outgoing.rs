@@ -67,7 +67,7 @@ pub(crate) fn outgoing_dialog(
     } else {
         let called = Named::new(request.request_uri_str());
         called.push(&mut text, scheme, &numbers.ruri, &far_host);
-        if let Some(port) = to.peer().port.filter(|_| by_peer) {
+        if by_peer && let Some(port) = to.peer().port {
             text.push(':');
             push_number(&mut text, port);
         }
@@ -91,7 +91,7 @@ pub(crate) fn outgoing_dialog(
     text.push('>');
     let remote = Arc::from(&*text);
     text.clear();
-    let shown = identity::shown_name(request, config).filter(|_| !numbers.anonymous);
+    let shown = if numbers.anonymous { None } else { identity::shown_name(request, config) };
     let shown = shown.map(|from| tenancy::without_extension(from, numbers));
     match (&dialect.from_user, shown) {
         (Some(user), shown) => {
@@ -131,8 +131,14 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
     } = *invite;
     let config = &to.trunk.config;
     invite_options(&mut out, invite);
-    let kept = message.from().ok().and_then(|from| kept_domain(cx, config, from.uri_str));
-    let kept = kept.filter(|_| config.from_domain.is_none());
+    // A From domain that is configured for the trunk takes precedence over the user's own.
+    let kept = if config.from_domain.is_none()
+        && let Ok(from) = message.from()
+    {
+        kept_domain(cx, config, from.uri_str)
+    } else {
+        None
+    };
     if let Some(host) = kept.or_else(|| wire::named_host(cx, peer_path, config)) {
         let diverted = match invite.transferor {
             Some(transferor) if diverted.is_empty() => std::slice::from_ref(transferor),
@@ -299,9 +305,10 @@ impl Referred {
     /// A target at the trunk that sent the REFER may be named by the trunk's own parameters (`x-m` and
     /// `x-t` of Microsoft Teams). No other trunk gets these.
     pub(super) fn name_target(&self, invite: &Message, hop: &Hop, dialog: &mut Dialog) {
-        let Some(uri) = invite.request_uri().ok().filter(|_| hop.trunk.id == self.trunk.id) else {
+        if hop.trunk.id != self.trunk.id {
             return;
-        };
+        }
+        let Ok(uri) = invite.request_uri() else { return };
         let own = uri.params().iter().filter(|(name, _)| name.starts_with("x-"));
         let params: String =
             own.map(|(name, value)| format!(";{name}={}", value.unwrap_or(""))).collect();

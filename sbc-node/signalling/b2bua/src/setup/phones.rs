@@ -83,7 +83,10 @@ impl Dialer<'_> {
             return;
         }
         while let Some(request) = phones.contacts.iter().find_map(|(at, _)| {
-            let hop = plan.targets.get(*at).filter(|_| !trying.has_permit(*at))?;
+            if trying.has_permit(*at) {
+                return None;
+            }
+            let hop = plan.targets.get(*at)?;
             cx.env.routing.claim_hop(cx.now, plan, (*at, hop), &mut phones.claims)
         }) {
             if cx.may_wait_for_capacity() {

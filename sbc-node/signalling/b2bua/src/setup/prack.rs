@@ -243,10 +243,12 @@ impl Bridge<'_> {
         let offered =
             setup.offered || setup.fork(fork).is_some_and(|f| f.offer_answer.acknowledged);
         let is_of_fork = !(setup.has_one_dialog && setup.offered);
-        let b_rseq = setup.fork_mut(fork).filter(|_| is_of_fork).and_then(|fork| {
+        let b_rseq = if is_of_fork && let Some(fork) = setup.fork_mut(fork) {
             fork.offer_answer.acknowledged |= has_sdp;
             fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
-        });
+        } else {
+            None
+        };
         Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered })
     }
 
@@ -289,7 +291,8 @@ impl Bridge<'_> {
         fork: u8,
         message: &Message,
     ) -> Option<Bytes> {
-        let sdp = body::sdp(message).filter(|_| message.status().is_some_and(|s| s < 300));
+        let is_accepted = message.status().is_some_and(|s| s < 300);
+        let sdp = if is_accepted { body::sdp(message) } else { None };
         let mut negotiator = self.negotiator(fork);
         let answer = sdp.and_then(|sdp| negotiator.cross_sdp(cx, Side::B, Role::Answer, &sdp).ok());
         if answer.is_some() {

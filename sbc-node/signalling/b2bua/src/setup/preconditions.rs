@@ -63,9 +63,11 @@ impl Dialer<'_> {
         };
         let Some(trying) = self.setup.stage.trying_mut() else { return false };
         let Some(attempt) = trying.attempt_mut(number) else { return false };
-        let Some(leg) = attempt.leg.as_ref().filter(|_| attempt.preconditions.is_none()) else {
+        // An attempt that was already adapted is not repeated again.
+        if attempt.preconditions.is_some() {
             return false;
-        };
+        }
+        let Some(leg) = attempt.leg.as_ref() else { return false };
         attempt.addresses.push(leg.hop.target);
         attempt.forget(cx);
         let again = Attempt { preconditions: Some(learnt), ..attempt.again() };

@@ -207,7 +207,7 @@ impl Responder<'_> {
     pub(crate) fn relay(&mut self, cx: &mut Cx<'_>, provisional: Provisional, message: &Message) {
         let Provisional { fork, rseq, sdp, is_for_prack, is_reliable, is_held, .. } = provisional;
         let is_of_member = sdp.is_none() && self.setup.search.redirections.member_ring.is_some();
-        let status = message.status().filter(|_| !is_of_member).unwrap_or(180);
+        let status = if is_of_member { 180 } else { message.status().unwrap_or(180) };
         self.facts.rang(cx.unix_ms());
         if let Some(Referred { by, .. }) = self.setup.referred {
             service::each_of_calls(cx, |service, cx| service.transfer_response(cx, by, message));
@@ -238,8 +238,10 @@ impl Responder<'_> {
             early_media::authorise(&mut out, invite, self.a, &early.leg, message);
         }
         let a_rseq = self.respond(cx, status, out, sdp.as_deref(), reliably.then_some(&tag));
-        let rseq = rseq.filter(|_| is_for_prack);
-        if let (Some(a_rseq), Some(b_rseq), Some(fork)) = (a_rseq, rseq, self.setup.fork_mut(fork))
+        if is_for_prack
+            && let Some(a_rseq) = a_rseq
+            && let Some(b_rseq) = rseq
+            && let Some(fork) = self.setup.fork_mut(fork)
         {
             fork.reliable = Some(ReliableMap { a_rseq, b_rseq });
         }
@@ -255,7 +257,7 @@ impl Responder<'_> {
         reliable_in: Option<&Arc<str>>,
     ) -> Option<u32> {
         // The caller may have changed its session since that answer (RFC 3311).
-        let sdp = sdp.filter(|_| !self.setup.has_reliable_answer);
+        let sdp = if self.setup.has_reliable_answer { None } else { sdp };
         if self.setup.has_one_dialog && self.setup.offered {
             self.setup.has_reliable_answer |= reliable_in.is_some() && sdp.is_some();
         }

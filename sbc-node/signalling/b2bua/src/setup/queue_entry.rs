@@ -71,8 +71,10 @@ pub(super) fn show_queue(
     callee: Option<&UserId>,
     dialog: &mut Dialog,
 ) {
-    let entry = billing.queue.as_ref().filter(|_| billing.is_offer() && to.trunk.config.users);
-    let (Some(entry), Some(callee)) = (entry, callee) else { return };
+    if !billing.is_offer() || !to.trunk.config.users {
+        return;
+    }
+    let (Some(entry), Some(callee)) = (&billing.queue, callee) else { return };
     // The name of a queue is an extension, which no other tenant may see.
     if to.numbers.is_apart {
         return;

@@ -392,7 +392,9 @@ impl Search {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
         let sender = contact.fallback_of.as_ref().or(forwarder);
-        if let Some(user) = sender.filter(|_| !contact.initiation.is_transfer()) {
+        if let Some(user) = sender
+            && !contact.initiation.is_transfer()
+        {
             // A call that goes on to its next contact counts once.
             self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;

@@ -209,7 +209,8 @@ impl RedirectedCall<'_> {
                 continue;
             }
             // Targets that ring together have the same `q` (RFC 3261 §16.6).
-            let same = response.contacts.last().filter(|_| hop.together).map(|last| last.q);
+            let same =
+                if hop.together { response.contacts.last().map(|last| last.q) } else { None };
             let Some(q) = same.or_else(|| q_values.next()) else { break };
             let in_header = signs_all && response.contacts.is_empty();
             let in_uri = self.with.contact_identity && may_see(hop);
@@ -245,7 +246,7 @@ impl RedirectedCall<'_> {
         if let Some(port) = peer.port {
             host_part.push_str(&format!(":{port}"));
         }
-        if let Some(param) = peer.transport.and_then(Transport::uri_param).filter(|_| !sips) {
+        if !sips && let Some(param) = peer.transport.and_then(Transport::uri_param) {
             host_part.push_str(";transport=");
             host_part.push_str(param);
         }

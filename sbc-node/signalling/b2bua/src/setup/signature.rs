@@ -390,9 +390,14 @@ fn caller(call: &SignedCall<'_>) -> Option<String> {
     }
     identity::shown_name(message, config)?;
     let numbers = &hop.numbers;
-    let asserted = numbers.pai.as_deref();
-    let shown = asserted.filter(|_| hide::asserts(message, call.from, config));
-    global_caller(message, shown.unwrap_or(&numbers.from), hop.plain.as_deref())
+    let shown = if let Some(asserted) = numbers.pai.as_deref()
+        && hide::asserts(message, call.from, config)
+    {
+        asserted
+    } else {
+        &*numbers.from
+    };
+    global_caller(message, shown, hop.plain.as_deref())
 }
 
 /// The number to sign for a caller that presents `numbers` to its target itself.

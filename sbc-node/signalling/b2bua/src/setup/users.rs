@@ -90,13 +90,15 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         Ok(access) => {
             refused::challenge_answered(cx, &incoming.flow, message);
             // Some phones call without a registration.
-            if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| access != Access::Anyone) {
+            if access != Access::Anyone
+                && let Some(guard) = &cx.env.config.guard
+            {
                 guard.note_known_host(cx.now, incoming.flow.remote.ip());
             }
             let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
             let user = users.and_then(|u| identity::proven(u, &access, message));
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
-            let shown = users.filter(|_| own_name.is_none());
+            let shown = if own_name.is_none() { users } else { None };
             let domain_aliases = user.is_none().then(|| registrar.policy().domain_aliases.clone());
             let password = password_of(cx, &access, message);
             let sender = Sender { user, password, own_name, domain_aliases, ..trunk.into() };
@@ -108,11 +110,11 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             Err(answer.into())
         }
         Err(answer) => {
-            let Some(guard) = cx.env.config.guard.as_ref().filter(|_| answer.wrong_password) else {
+            let Some(guard) = &cx.env.config.guard else {
                 return Err(answer.into());
             };
             let source = incoming.flow.remote.ip();
-            if answer.is_locked {
+            if !answer.wrong_password || answer.is_locked {
                 return Err(answer.into());
             }
             guard.wrong_password(cx.now, &incoming.flow);

@@ -264,7 +264,10 @@ impl Cluster {
     /// The cluster has no leader for `ms`. The leases end after `lease_ms`.
     pub(super) fn lose_leader(&mut self, ms: u64, lease_ms: u64) {
         self.leader_at = self.now + ms * MS;
-        for node in (0..self.nodes.len()).filter(|_| lease_ms < ms) {
+        if lease_ms >= ms {
+            return;
+        }
+        for node in 0..self.nodes.len() {
             self.at(self.now + lease_ms * MS, Event::Lapse(node));
             self.at(self.leader_at, Event::Lease(node));
         }
