@@ -262,7 +262,7 @@ impl Signer {
     }
 
     /// The keyed hash of texts and bytes for one purpose. Each text ends with 0xff, which UTF-8 never contains,
-    /// so different inputs never give the same stream.
+    /// so different inputs with the same number of texts never give the same stream.
     fn hash(&self, purpose: Purpose, texts: &[&str], bytes: &[u8]) -> u64 {
         let mut hasher = self.0;
         hasher.write(&[purpose as u8]);

@@ -345,7 +345,8 @@ impl Media {
         let had_stream = sdp.has_active_stream();
         let asked = p.reader.sdp.remote().and_then(|asked| Sdp::parse(asked).ok());
         match asked {
-            // Only our padding goes: the fax gateway has yet to turn audio into the T.38 of the offer.
+            // Drop only the declined streams that we added to the offer. A full fit would reject the
+            // audio that the fax gateway has yet to turn into the T.38 of the offer.
             Some(asked) if fits => pad_to(sdp, &asked),
             Some(asked) => sdp.fit(&asked),
             None => {}

@@ -1,4 +1,5 @@
-//! Serves a request on the shard of its user. A service may reject it first, or let it wait for a reply.
+//! Serves a request, such as a SUBSCRIBE, on the shard of its user. A `CallService` may reject it first, or
+//! let it wait for the reply of its component, as shared lines do when a phone seizes an appearance.
 
 use crate::consult::Reply;
 use crate::contract::{Input, ResolveId};

@@ -28,6 +28,7 @@ fn screened_call<'c>(cx: &Cx<'_>, candidate: &'c Candidate) -> Option<ScreenedCa
     if !table.screening().covers(&source.config) {
         return None;
     }
+    // Emergency calls are never screened. A mere priority header counts only from a trusted trunk.
     if candidate.emergency && table.is_proven_emergency(source, &candidate.named) {
         return None;
     }
