@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair,
+    KeyPair, PKCS_ECDSA_P256_SHA256,
 };
 use sbc_config::combine::{self, Choices, Part};
 use sbc_config::country::Country;
@@ -432,8 +432,12 @@ fn certificate(config: &Path, name: &str) -> Result<(), String> {
     if chain.exists() && key.exists() {
         return Ok(());
     }
-    let made = rcgen::generate_simple_self_signed([name.to_owned()]).map_err(|e| e.to_string())?;
-    for (path, text) in [(&key, made.signing_key.serialize_pem()), (&chain, made.cert.pem())] {
+    let self_signed = || -> Result<_, rcgen::Error> {
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let certificate = CertificateParams::new([name.to_owned()])?.self_signed(&pair)?;
+        Ok([(&key, pair.serialize_pem()), (&chain, certificate.pem())])
+    };
+    for (path, text) in self_signed().map_err(|e| e.to_string())? {
         create(path, &text)?;
     }
     say!("{}: self-signed, for a first start only", chain.display());
@@ -529,12 +533,13 @@ fn admin_texts() -> Result<[String; 5], rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "fleet");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let authority =
+        CertifiedIssuer::self_signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)?;
     let issue = |name: &str, purpose| -> Result<_, rcgen::Error> {
         let mut params = CertificateParams::new([name.to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages = vec![purpose];
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok((params.signed_by(&key, &authority)?.pem(), key.serialize_pem()))
     };
     let (node, node_key) = issue(FLEET_NODE, ExtendedKeyUsagePurpose::ServerAuth)?;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    PublicKeyData as _, SanType,
 };
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
@@ -72,7 +73,7 @@ fn set_validity(params: &mut CertificateParams, validity: Validity) {
 
 impl Ca {
     pub(crate) fn create(cluster_id: &[u8]) -> Result<Self, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params
             .distinguished_name
@@ -161,7 +162,7 @@ impl Request {
 
     /// Generates a key and a CSR. Also returns the CSR in PEM.
     fn make() -> Result<(Self, String), PkiError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let csr = CertificateParams::default().serialize_request(&key)?;
         let text = csr.pem()?;
         Ok((Request { key, csr: csr.der().to_vec() }, text))

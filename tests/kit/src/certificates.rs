@@ -67,5 +67,5 @@ impl Certified {
 
 /// A key for ECDSA with P-256.
 fn new_key() -> KeyPair {
-    KeyPair::generate().expect("a key")
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }

@@ -27,9 +27,11 @@ pub(crate) type Secured = (Stream, Option<CertificateDer<'static>>);
 
 impl Identity {
     pub(crate) fn generate() -> anyhow::Result<Identity> {
-        let made = rcgen::generate_simple_self_signed(["msrp.invalid".to_owned()])?;
-        let chain = vec![made.cert.der().clone()];
-        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let params = rcgen::CertificateParams::new(["msrp.invalid".to_owned()])?;
+        let certificate = params.self_signed(&pair)?;
+        let chain = vec![certificate.der().clone()];
+        let key = PrivateKeyDer::Pkcs8(pair.serialize_der().into());
         let provider = sbc_files::tls::provider();
         let verifier = Arc::new(KeyHolder(provider.signature_verification_algorithms));
         let server = ServerConfig::builder_with_provider(provider.clone())
@@ -42,7 +44,7 @@ impl Identity {
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(chain, key)?;
         Ok(Identity {
-            fingerprint: Fingerprint::of(made.cert.der()),
+            fingerprint: Fingerprint::of(certificate.der()),
             acceptor: Arc::new(server).into(),
             connector: Arc::new(client).into(),
         })

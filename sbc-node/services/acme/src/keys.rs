@@ -1,6 +1,6 @@
 //! Keys, requests for certificates, and the check of a chain that has arrived.
 
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rsa::pkcs8::EncodePrivateKey as _;
 use sbc_files::certificate::Details;
 use sbc_files::time::Utc;
@@ -18,7 +18,7 @@ const SKEW_MS: u64 = 5 * MINUTE_MS;
 pub(crate) fn draw(key_type: KeyType) -> Result<PrivateKey, Fault> {
     let failed = |error: &dyn std::fmt::Display| Fault::passing(format!("no new key: {error}"));
     let pair = match key_type {
-        KeyType::Ecdsa => KeyPair::generate(),
+        KeyType::Ecdsa => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
         KeyType::Rsa => {
             let key = rsa::PrivateKey::new(&mut rand::rngs::SysRng, RSA_BITS);
             let der = key.map_err(|error| failed(&error))?.to_pkcs8_der();
@@ -84,6 +84,12 @@ mod tests {
         params.not_before = date_time_ymd(from, 1, 1);
         params.not_after = date_time_ymd(until, 1, 1);
         params.self_signed(&KeyPair::from_pem(&key.0).unwrap()).unwrap().pem()
+    }
+
+    #[test]
+    fn an_ecdsa_key_is_on_the_curve_p256() {
+        let key = KeyPair::from_pem(&draw(KeyType::Ecdsa).unwrap().0).unwrap();
+        assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
     }
 
     #[test]

@@ -65,9 +65,10 @@ pub(super) fn create(plan: &Plan, options: &Options) -> anyhow::Result<Interface
 }
 
 fn self_signed(plan: &Plan) -> anyhow::Result<Keys> {
-    let made = rcgen::generate_simple_self_signed(vec!["sbc.invalid".to_owned()])?;
-    for (name, pem) in [(CHAIN_FILE, made.cert.pem()), (KEY_FILE, made.signing_key.serialize_pem())]
-    {
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let certificate =
+        rcgen::CertificateParams::new(["sbc.invalid".to_owned()])?.self_signed(&pair)?;
+    for (name, pem) in [(CHAIN_FILE, certificate.pem()), (KEY_FILE, pair.serialize_pem())] {
         create_private(&plan.path(name))?.write_all(pem.as_bytes())?;
     }
     Ok(Keys::new().with("chain", CHAIN_FILE).with("key", KEY_FILE))
