@@ -149,7 +149,7 @@ fn a_call_is_a_trace_and_a_ladder_of_hep_and_two_events() {
     traced(&collector, &cdr, &id);
     laddered(|| datagram(&hep), &node, &cdr);
     let metrics = http::get(node.metrics, "/metrics");
-    assert!(metrics.contains("sbc_tap_lost_messages_total{} 0.0"), "{metrics}");
+    assert!(metrics.contains("sbc_tap_lost_messages_total 0.0"), "{metrics}");
     // The set-up time has an exemplar with a trace id, which only OpenMetrics can carry.
     assert!(!metrics.contains("trace_id"), "{metrics}");
     let open = http::get_as(node.metrics, "/metrics", "application/openmetrics-text");
@@ -278,7 +278,7 @@ fn hep_by_tcp_finds_a_collector_that_comes_and_goes() {
     call(&node, &phones, 2);
     ladder(&mut stream, 2);
     let metrics = http::get(node.metrics, "/metrics");
-    assert!(metrics.contains("sbc_hep_errors_total{} 0.0"), "{metrics}");
+    assert!(metrics.contains("sbc_hep_errors_total 0.0"), "{metrics}");
     node.stop();
 }
 
@@ -323,7 +323,7 @@ fn a_collector_behind_tls_is_believed_by_its_authority_alone() {
     call(&refused, &(Phone::at(refused.pbx), Phone::at(refused.carrier)), 1);
     eventually("spans that are lost", || {
         let metrics = http::get(refused.metrics, "/metrics");
-        let lost = metrics.lines().find_map(|l| l.strip_prefix("sbc_spans_lost_total{} "))?;
+        let lost = metrics.lines().find_map(|l| l.strip_prefix("sbc_spans_lost_total "))?;
         (lost.parse::<f64>().unwrap() > 0.0).then_some(())
     });
     assert!(collector.spans().is_empty());
