@@ -330,6 +330,17 @@ impl Script<'_> {
         }
     }
 
+    /// Cuts off the holders of two groups at once, for longer than a lease. The groups have nowhere to go, so a
+    /// request that was waiting for a commit is answered by the same node afterwards.
+    fn add_loss_of_majority(&mut self) {
+        let (begins, lasts) = (self.next, self.dice.ms(1_600..4_500));
+        for &group in &GROUPS[..2] {
+            let (fault, victim) = (Cut, Victim::Holder);
+            self.episodes.push(Episode { fault, victim, group, begins, ends: begins + lasts });
+        }
+        self.next += lasts;
+    }
+
     /// Adds a pulled cable, two of them, or the reboot of a switch.
     fn add_loss_of_carrier(&mut self) {
         let (begins, lasts) = (self.next, self.dice.ms(100..5_000));
@@ -463,6 +474,8 @@ impl Plan {
             script.add_fault_of_log(founders);
         } else if has_own_fault {
             script.add_loss_of_carrier();
+        } else if has_shared_line && !rotates && script.dice.percent(60) {
+            script.add_loss_of_majority();
         }
         let others = if has_own_fault { script.episodes.len() } else { 0 };
         script.add_faults(others + count - usize::from(wants_outage));

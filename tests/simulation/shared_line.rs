@@ -60,8 +60,10 @@ struct Held {
 impl Attempt {
     fn new(number: u16, plan: &Plan, dice: &mut Dice) -> Attempt {
         // Half of the attempts come before the first fault, and the others meet a fault.
-        let seizes_at = match number % 2 {
-            0 => READY + dice.ms(100..700),
+        // Some arrive while the leases still last, and wait for a commit.
+        let seizes_at = match number % 4 {
+            0 | 2 => READY + dice.ms(100..700),
+            1 => plan.first_fault() + dice.ms(0..800),
             _ => dice.pick(&plan.episodes).begins - ms(300) + dice.ms(0..3_000),
         };
         let lasts_ms = dice.pick(&[1_500, 3_000, 12_000]);
