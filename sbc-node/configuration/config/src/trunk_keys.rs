@@ -40,7 +40,7 @@ macro_rules! trunk_keys {
                 $($(CopyInto::copy_into(&self.$key, &mut config.$($field).+);)?)*
             }
 
-            /// What a proxy does with a key, named as in the file. `None` if trunks have no such key.
+            /// A proxy's handling of a key, named as in the file. `None` if trunks have no such key.
             pub(super) fn in_proxy(key: &str) -> Option<$crate::trunk_keys::InProxy> {
                 use $crate::trunk_keys::InProxy;
                 match key.replace('-', "_").as_str() {
@@ -67,7 +67,7 @@ pub(super) enum InProxy {
     OnlyForwards,
 }
 
-/// How the value of a plain key is copied into a field of the type `Field`.
+/// Copies the value of a plain key into a field of the type `Field`.
 pub(super) trait CopyInto<Field> {
     fn copy_into(&self, field: &mut Field);
 }

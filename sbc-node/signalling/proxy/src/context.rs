@@ -461,7 +461,7 @@ impl Context {
         Ok(())
     }
 
-    /// What our Via must record about the other branches of a routed INVITE, for a node that inherits the call.
+    /// Our Via's record of the other branches of a routed INVITE, for a node that inherits the call.
     /// `None` for a single branch. Also `None` if that node could not serve the caller: it would neither reach
     /// a caller on a connection, nor match the CANCEL of an RFC 2543 peer.
     fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket, hash: u64) -> Option<Siblings> {

@@ -1,4 +1,4 @@
-//! How the types that many tables share are stored in protobuf fields.
+//! The protobuf form of the types that many tables share.
 
 use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

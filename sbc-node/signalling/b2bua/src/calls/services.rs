@@ -99,7 +99,7 @@ impl Call {
     pub(super) fn obey_service(&mut self, cx: &mut Cx<'_>, by: ServiceId, commands: Vec<Command>) {
         let changes_audio =
             commands.iter().any(|it| matches!(it, Command::Play(..) | Command::Listen(_)));
-        // The service hears of a transfer that cannot begin by `transfer_begun`.
+        // `transfer_begun` tells the service if the transfer cannot begin.
         _ = commands.into_iter().try_for_each(|command| self.carry_out(cx, by, command));
         if changes_audio {
             self.process_media(cx);

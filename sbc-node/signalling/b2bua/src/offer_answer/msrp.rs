@@ -158,7 +158,7 @@ impl Media {
         }
     }
 
-    /// What the MSRP relay needs for one side of a stream: our port and URI, and the peer once its SDP is in
+    /// The MSRP relay's settings for one side of a stream: our port and URI, and the peer once its SDP is in
     /// force. `None` if the stream is not MSRP on this leg.
     fn msrp_side(
         &self,

@@ -36,7 +36,7 @@ pub trait ServiceContext {
 
     /// The call and the side of the live dialog in which this is our tag.
     fn dialog(&self, local_tag: &str) -> Option<(CallKey, Side)>;
-    /// Whether a request of ours has no final response yet.
+    /// Whether one of our requests has no final response yet.
     fn is_pending(&mut self, request: ClientId) -> bool;
     /// The round-trip estimate T1 (RFC 3261 §17.1.1.1).
     fn t1(&self) -> Duration;

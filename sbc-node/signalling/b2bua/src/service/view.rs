@@ -319,7 +319,7 @@ impl<'a> OutgoingInvite<'a> {
     }
 }
 
-/// The session description of a message, also inside a multipart body.
+/// The SDP of a message, also inside a multipart body.
 pub fn sdp_of(message: &Message) -> Option<Bytes> {
     body::sdp(message)
 }

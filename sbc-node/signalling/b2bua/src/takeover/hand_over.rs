@@ -155,7 +155,7 @@ pub(crate) fn confirming_write(call: CallView<'_>) -> Option<StoreId> {
     call.phase.unconfirmed_transfer()?.commit
 }
 
-/// What a call must do in this round of a hand-over, if its signalling or media address is leaving.
+/// A call's task in this round of a hand-over, if its signalling or media address is leaving.
 pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -> Step {
     let is_affected =
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
