@@ -16,7 +16,7 @@ use std::time::Duration;
 use call::{Bench, Meter, hang_up, set_up};
 
 /// The instructions of a call with a media session, as `.ci/run` builds it with [`COMPILER`] on x86-64.
-const RECORDED: u64 = 1_461_000;
+const RECORDED: u64 = 1_427_000;
 const COMPILER: &str = "rustc 1.100.";
 /// The allowed change of that build's count, in percent.
 const TOLERANCE: u64 = 3;
