@@ -154,7 +154,7 @@ api_tools() {
     python_tools api-tools schemathesis==4.32.5 hypothesis==6.178.0 jsonschema-rs==0.60.3 'moto[ec2,server]==5.2.7'
 }
 
-# The machine's own will do, unless it is older. Debian's is.
+# Installs Node.js from conda-forge, unless the machine has a recent one. Debian's package is too old.
 node_js() {
     local need=26 have
     have=$(node --version 2>/dev/null) && command -v npm >/dev/null || have=v0

@@ -85,7 +85,7 @@ impl Services {
         if play.mode == PlayMode::Until {
             return None;
         }
-        // No application has asked for the warning tone.
+        // The warning tone is not an application's prompt, so its end raises no `call.played` event.
         if *play.sound == *TrunkConfig::WARNING_TONE {
             return None;
         }

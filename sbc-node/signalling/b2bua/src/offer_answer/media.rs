@@ -150,7 +150,7 @@ impl Media {
     }
 
     pub(crate) fn playback_began(&mut self, side: Side, play: Play) {
-        // The warning tone is no application's prompt, so DTMF goes on passing as it did.
+        // A prompt switches on DTMF interworking for the rest of the call. The warning tone must not.
         if *play.sound != *TrunkConfig::WARNING_TONE {
             self.services_expected();
         }

@@ -63,7 +63,7 @@ impl Dialer<'_> {
         };
         let Some(trying) = self.setup.stage.trying_mut() else { return false };
         let Some(attempt) = trying.attempt_mut(number) else { return false };
-        // An attempt that was already adapted is not repeated again.
+        // The INVITE is retried with adapted preconditions only once.
         if attempt.preconditions.is_some() {
             return false;
         }
