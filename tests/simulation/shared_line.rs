@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use sbc_contract::lines::{Appearance, Holder};
+use sbc_line_types::{Appearance, Holder};
 
 use crate::clock::{Dice, ms, now};
 use crate::message::{Message, parameter};

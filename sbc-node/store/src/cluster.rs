@@ -481,8 +481,8 @@ mod tests {
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
     use sbc_contract::net::{InterfaceId, Transport};
-    use sbc_contract::queues::{CallRef, InheritedPosition, QueueEntry, QueueOutcome};
     use sbc_contract::routing::TrunkConfig;
+    use sbc_contract::{InheritedPosition, QueueEntry, QueueOutcome};
     use sbc_edge::shard::delivery::EndElsewhere;
     use tokio::time::sleep;
 
@@ -585,7 +585,7 @@ mod tests {
             from_tag: call.a.dialog.remote_tag.to_string(),
             early_only: false,
         };
-        let earlier = InheritedPosition { call: CallRef(7), since_ms: call.answered_ms - 60_000 };
+        let earlier = InheritedPosition { call: CallId(7), since_ms: call.answered_ms - 60_000 };
         for (inherited, waited_ms) in [(None, 0), (Some(earlier), 60_000)] {
             let entry = QueueEntry::new("600@example.com".into(), QueueOutcome::Other);
             call.billing.queue = Some(Box::new(QueueEntry { inherited, ..entry }));

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sbc_contract::queues::Absence;
+use sbc_queue_types::Absence;
 use sbc_queues::{AgentState, AgentStatus, CallerStatus, Pause};
 
 use super::caller::{Callback, Caller};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sbc_contract::RegistrarConfig;
-use sbc_contract::queues::{Address, Queue};
 use sbc_contract::registrar::{Registrar, is_public_number};
 use sbc_contract::routing::{RouteQuery, Table};
 use sbc_contract::sip::{Method, UriRef};
+use sbc_queue_types::{Address, Queue};
 
 /// Sentences about the callee. `number` is the called number as the trunk gets it.
 pub(crate) fn notes(

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use sbc_contract::CallSummary;
 use sbc_contract::net::INTERNAL;
-use sbc_contract::queues::QueueOutcome;
+use sbc_contract::{CallSummary, QueueOutcome};
 use sbc_health::log::problem_in;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::peers::{self, InternalPeer, PeerKind, PeerNames, WAITING_ROOM_TRUNK};

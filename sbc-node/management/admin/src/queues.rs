@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sbc_contract::call_id::CallId;
-use sbc_contract::queues::{Address, AgentChange, Queue};
 use sbc_export::queues::Tally;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::queues_server::Queues;
+use sbc_queue_types::{Address, AgentChange, Queue};
 use sbc_queues::{AgentState, AgentStatus, CallerStage, CallerStatus, Dispatcher, QueueStatus};
 use sbc_runtime::Context;
 use tokio::sync::Semaphore;

@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn absent_agents_and_full_queues_show_nothing_about_trunks_but_a_broken_carrier_does() {
-        use sbc_contract::queues::{QueueEntry, QueueOutcome};
+        use sbc_contract::{QueueEntry, QueueOutcome};
 
         let offer = |attempt| {
             let mut cdr = call(&[attempt]);

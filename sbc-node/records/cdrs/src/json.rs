@@ -16,13 +16,13 @@ use sbc_contract::call_id::CallId;
 use sbc_contract::grounds::{LimitReached, Unusable};
 use sbc_contract::media::{FaxReport, Mos, Side, SideStats, StreamStats};
 use sbc_contract::passport::Signature;
-use sbc_contract::queues::{QueueEntry, QueueOutcome};
 use sbc_contract::script::Vars;
 use sbc_contract::text::Dotted;
 use sbc_contract::{
     AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrIdentity, CdrLeg, CdrText, Gap,
     RecordingFailure, RecordingPart,
 };
+use sbc_contract::{QueueEntry, QueueOutcome};
 use sbc_files::names;
 use sbc_files::time::Utc;
 

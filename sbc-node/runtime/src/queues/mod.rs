@@ -11,13 +11,13 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_contract::call_id::CallId;
-use sbc_contract::queues::{
-    Address, AgentChange, CallRef, CallReport, CallState, QueueCommand, QueuePlan,
-};
 use sbc_contract::{ComponentCommand, Event, WatchReport};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
+use sbc_queue_types::{
+    Address, AgentChange, CallRef, CallReport, CallState, QueueCommand, QueuePlan,
+};
 use sbc_queues::{Dispatcher, Input, Output};
 use sbc_store::feed::{Feed, WRITE_WITHIN};
 use tokio::time::sleep;

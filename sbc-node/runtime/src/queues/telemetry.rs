@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use sbc_base::metrics::{Sample, Source, number, samples};
-use sbc_contract::Cdr;
 use sbc_contract::call_id::CallId;
-use sbc_contract::queues::{Address, QueueEntry, QueueOutcome};
+use sbc_contract::{Cdr, QueueEntry, QueueOutcome};
 use sbc_edge::telemetry::events::EventHub;
+use sbc_queue_types::Address;
 use sbc_queues::{AgentState, Dispatcher, QueueEvent};
 
 use super::Queues;

@@ -73,18 +73,6 @@ use sbc_sip::{digest, redact, sdp, sip, text};
 use sbc_transaction as transaction;
 use sbc_transaction::{dialog, ids};
 
-/// The data of queues that the B2BUA may use. The messages to and from the dispatcher are not among them.
-mod queues {
-    // The configuration of ring groups, queues and park slots, which are addresses that calls are routed to.
-    pub(crate) use sbc_contract::queues::{
-        Absence, Address, Queue, QueuePlan, RingGroup, RingOrder,
-    };
-    // The queue entry in a call's replicated record and in its CDR.
-    pub(crate) use sbc_contract::queues::{
-        CallRef, ContextHeader, InheritedPosition, QueueEntry, QueueOutcome,
-    };
-}
-
 pub use accounts::Accounts;
 pub use call::{Initiation, Recipient, Referral, SubKey};
 pub use calls::CallTable;

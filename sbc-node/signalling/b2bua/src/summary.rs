@@ -4,8 +4,7 @@ use super::call::{Leg, Phase, Trying};
 use super::offer_answer::answer::codecs_of;
 use super::offer_answer::formats;
 use super::view::CallView;
-use crate::contract::{CallState, CallSummary, CdrLeg, LegSummary};
-use crate::queues::{QueueEntry, QueueOutcome};
+use crate::contract::{CallState, CallSummary, CdrLeg, LegSummary, QueueEntry, QueueOutcome};
 use crate::redact;
 
 /// The call as it is now.

@@ -13,11 +13,12 @@ use super::call::{
 use super::env::Cx;
 use super::offer_answer::Media;
 use crate::call_id::CallId;
-use crate::contract::{AgentAssignment, EndCause, EndedBy, RecordingState, ScreenedAs};
+use crate::contract::{
+    AgentAssignment, EndCause, EndedBy, QueueOutcome, RecordingState, ScreenedAs,
+};
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Side};
 use crate::net::InterfaceId;
-use crate::queues::QueueOutcome;
 use crate::routing::Trunk;
 use crate::sip::{Message, Method};
 use crate::user_id::UserId;

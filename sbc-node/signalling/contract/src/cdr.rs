@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
-pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy, MISSING_AUDIO_MOS};
-use sbc_queue_types::{QueueEntry, QueueOutcome};
+pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy, MISSING_AUDIO_MOS, QueueOutcome};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use super::text_message::CdrText;
+use crate::QueueEntry;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::grounds::{Grounds, Unusable};
@@ -263,6 +263,13 @@ pub struct CdrAttempt {
 pub struct CdrBot {
     pub side: Side,
     pub report: BotReport,
+}
+
+impl CdrBot {
+    /// Whether the gateway has hung up in the place of a bot that it has lost.
+    pub fn is_lost_at(&self, end: EndedBy) -> bool {
+        self.report.is_lost && end == EndedBy::side(self.side)
+    }
 }
 
 /// A target in our 302.

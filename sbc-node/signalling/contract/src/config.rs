@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashSet;
+use sbc_queue_types::QueuePlan;
 
 use super::{CallPolicy, MovedDialogs, ProxyKey};
 use crate::consult::Consulting;
@@ -12,7 +13,6 @@ use crate::elsewhere::Elsewhere;
 use crate::guard::{Guard, Overload};
 use crate::ids::HintKey;
 use crate::net::Interface;
-use crate::queues::QueuePlan;
 use crate::registrar::{
     ChangedSettings, Flows, RegistrarPolicy, Replays, Revocation, UserSettings, Users,
 };
@@ -99,7 +99,7 @@ pub struct RegistrarConfig {
     /// The trunks with the rules for phones (`users` is set in them), one for each interface on which
     /// phones register.
     pub trunks: Vec<Arc<str>>,
-    /// Ring groups, pickup groups, queues and park slots.
+    /// Ring groups, pickup groups, queues and park slots. The B2BUA reads them only through `service_addresses.rs`.
     pub queues: Arc<QueuePlan>,
 }
 

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use sbc_line_types::{LineQuery, LineReply};
 
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
-use crate::lines::{LineQuery, LineReply};
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
 use crate::routing::{LookupAnswer, RedirectWith};

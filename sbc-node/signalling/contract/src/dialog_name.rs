@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_queue_types::{Address, CallRef, InheritedPosition, QueueEntry};
-
-use super::{Billing, ReplicatedCall, ReplicatedLeg};
+use super::{Billing, InheritedPosition, QueueEntry, ReplicatedCall, ReplicatedLeg};
 use crate::routing::{Trunk, TrunkConfig};
 use crate::sip::Params;
 use crate::user_id::UserId;
@@ -58,7 +56,7 @@ pub struct Replaced {
     /// For a call of another node: [`ReplicatedLeg::supported`] of the leg with the partner.
     pub partner_supports: u32,
     /// For a call of another node whose caller was asked for: the queue or slot in which it waits.
-    pub waits_in: Option<Box<(Address, InheritedPosition)>>,
+    pub waits_in: Option<Box<(Arc<str>, InheritedPosition)>>,
     /// Set if a queue has given the call to an agent.
     pub offer: Option<Box<QueueEntry>>,
     /// The number that the call goes to, if the dialog that a request has named is that of its caller.
@@ -124,7 +122,7 @@ impl Replaced {
         let waits = is(&record.a) && *record.b.trunk == *TrunkConfig::WAITING_ROOM;
         let waits_in = if waits && let Some(entry) = &record.billing.queue {
             let since_ms = entry.since_ms(record.answered_ms);
-            let position = InheritedPosition { call: CallRef(record.id.0), since_ms };
+            let position = InheritedPosition { call: record.id, since_ms };
             Some(Box::new((entry.queue.clone(), position)))
         } else {
             None

@@ -1,8 +1,7 @@
 //! The parts of a call that count in the figures of its trunks. The history applies the same rules to
 //! stored CDRs, in `sbc-record`.
 
-use sbc_cdr_words::{NO_MEDIA_AFTER_MS, ONE_WAY_AFTER_MS};
-use sbc_queue_types::QueueOutcome;
+use sbc_cdr_words::{NO_MEDIA_AFTER_MS, ONE_WAY_AFTER_MS, QueueOutcome};
 
 use super::{AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg};
 use crate::media::Mos;
@@ -27,7 +26,7 @@ impl Billing {
     }
 
     /// The queue and the agent of such a call.
-    pub fn offer(&self) -> Option<Box<crate::queues::QueueEntry>> {
+    pub fn offer(&self) -> Option<Box<crate::QueueEntry>> {
         if self.is_offer() { self.queue.clone() } else { None }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sbc_queue_types::{Address, AgentChange};
 
 use super::{
     AudioEvent, Cdr, CdrAttempt, ComponentCommand, Config, DialogName, JoinMessage, MediaReport,
@@ -23,7 +24,6 @@ use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
-use crate::queues::{Address, AgentChange};
 use crate::registrar::{
     AorRecord, AorState, AskUser, Device, DirectoryReply, Gone, LocatedContact,
 };

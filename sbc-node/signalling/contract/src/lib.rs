@@ -1,7 +1,8 @@
 //! The interface between a shard's core and the rest of the node: its inputs, outputs and records.
 //!
 //! Configuration, store, runtime, CDRs and management depend on this crate, and never on the B2BUA or the proxy.
-//! It also exports the modules of the crates below it, so that one dependency is enough.
+//! It also exports the modules of the signalling crates below it, so that one dependency is enough. It does not export
+//! the types of queues, shared lines and bots that its messages carry, so the B2BUA cannot name them.
 //!
 //! | file | |
 //! |---|---|
@@ -12,6 +13,8 @@
 //! | `shares` | this node's shares of the cluster's limits |
 //! | `io.rs` | inputs and outputs, events and commands |
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
+//! | `service_addresses.rs` | the addresses at which a service takes calls in place of phones |
+//! | `queue_entry.rs` | a caller's stay in a queue, as its record and its CDR describe it |
 //! | `replicated_call.rs` | a call in the replicated state |
 //! | `census.rs` | the calls that a shard has |
 //! | `sdp_history.rs` | the formats and the encryption in the earlier SDPs of a leg |
@@ -45,6 +48,7 @@ mod moved_dialogs;
 mod pickup;
 mod policy;
 mod proxied;
+mod queue_entry;
 mod recording;
 mod refused_request;
 mod replicated_call;
@@ -53,6 +57,7 @@ mod screened_as;
 pub mod script;
 mod script_events;
 mod sdp_history;
+mod service_addresses;
 mod shard;
 pub mod shares;
 mod stats;
@@ -61,9 +66,7 @@ mod text_message;
 mod traced_message;
 mod watch;
 
-pub use sbc_line_types as lines;
 pub use sbc_presence as presence;
-pub use sbc_queue_types as queues;
 pub use sbc_routing::{
     affinity, elsewhere, fleet, grounds, guard, names, net, passport, registrar, routing, rules,
     servers, stir, timer, user_id, zone,
@@ -85,6 +88,7 @@ pub use moved_dialogs::*;
 pub use pickup::*;
 pub use policy::*;
 pub use proxied::*;
+pub use queue_entry::*;
 pub use recording::*;
 pub use refused_request::*;
 pub use replicated_call::*;

@@ -8,6 +8,7 @@
 //! `proto/proto/record.proto`: nodes of the former release leave it out.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -342,8 +343,8 @@ pub struct OutboundLeg {
 /// An agent, and the queue whose caller it serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentAssignment {
-    pub queue: crate::queues::Address,
-    pub agent: crate::queues::Address,
+    pub queue: Arc<str>,
+    pub agent: Arc<str>,
 }
 
 /// One leg: a confirmed dialog (RFC 3261 §12) and the path to its peer.

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::QueueEntry;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
-use crate::queues::QueueEntry;
 use crate::user_id::UserId;
 use crate::{CdrLeg, RecordingState};
 

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
+use sbc_line_types::{Appearance, LineName, LineReport};
+use sbc_queue_types::{AgentReport, CallReport, QueueCommand, QueueSign};
 
 use super::WallClock;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
-use crate::lines::{Appearance, LineName, LineReport};
-use crate::queues::{AgentReport, CallReport, QueueCommand, QueueSign};
 
 /// A change of something that a component watches.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,7 @@ pub use sbc_b2bua::standby_settings;
 pub use sbc_contract as contract;
 pub use sbc_contract::{
     affinity, call_id, charging_vector, consult, dialog, digest, elsewhere, fixtures, fleet,
-    grounds, guard, ids, lines, media, names, net, passport, presence, queues, redact, registrar,
-    routing, rules, script, sdp, servers, shares, sip, stir, stun, text, timer, transaction,
-    user_id, zone,
+    grounds, guard, ids, media, names, net, passport, presence, redact, registrar, routing, rules,
+    script, sdp, servers, shares, sip, stir, stun, text, timer, transaction, user_id, zone,
 };
 use sbc_proxy as proxy;

@@ -6,8 +6,7 @@ use sbc_contract::call_id::CallId;
 use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::net::Transport;
 use sbc_contract::passport::Signature;
-use sbc_contract::queues::{CallRef, InheritedPosition, QueueEntry, QueueOutcome};
-use sbc_contract::{Billing, CdrIdentity};
+use sbc_contract::{Billing, CdrIdentity, InheritedPosition, QueueEntry, QueueOutcome};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, Stored, address_in, address_out, fields};
@@ -79,7 +78,7 @@ fields! {
     }
     read(stored) {
         inherited: stored.inherited_from.map(|id| {
-            InheritedPosition { call: CallRef(id), since_ms: stored.inherited_since_ms }
+            InheritedPosition { call: CallId(id), since_ms: stored.inherited_since_ms }
         }),
         context: stored.context.drain(..).map(|it| (it.name.into(), it.value.into())).collect(),
         turned_away: stored.turned_away.drain(..).map(|it| {
@@ -128,7 +127,7 @@ pub(super) fn example_queue() -> Box<QueueEntry> {
         queue: "600@example.com".into(),
         agent: Some("10@example.com".into()),
         outcome: QueueOutcome::Offer,
-        inherited: Some(InheritedPosition { call: CallRef(7), since_ms: 1_000 }),
+        inherited: Some(InheritedPosition { call: CallId(7), since_ms: 1_000 }),
         context: vec![("X-Case".into(), "17".into())],
         turned_away: vec![("610@example.com".into(), QueueOutcome::Full)],
     })

@@ -130,19 +130,22 @@ pub(crate) fn report_absences(cx: &mut dyn ServiceContext, agents: &[Address]) {
     let Some(config) = &cx.config().registrar else { return };
     let mut found = Vec::new();
     for agent in agents {
-        let aor = config.users.resolve(agent);
-        if !cx.owns_user(aor) {
-            continue;
+        if cx.owns_user(config.users.resolve(agent)) {
+            found.push((agent.clone(), absence(cx, config, agent)));
         }
-        // A setting such as do-not-disturb comes before the lack of a phone.
-        let mut absence = cx.absence(aor);
-        if absence.is_none() && lacks_phone(cx, config, agent) {
-            absence = Some(Absence::NoPhone);
-        }
-        found.push((agent.clone(), absence));
     }
     if !found.is_empty() {
         cx.report(WatchReport::Agents(AgentReport::Absences(found)));
+    }
+}
+
+/// The reason why a call to an agent would not ring. Its settings come before the lack of a phone.
+fn absence(cx: &dyn ServiceContext, config: &RegistrarConfig, agent: &str) -> Option<Absence> {
+    let aor = config.users.resolve(agent);
+    match config.settings_of(aor) {
+        Some(settings) if settings.do_not_disturb => Some(Absence::DoNotDisturb),
+        Some(settings) if config.is_forwarded_away(aor, &settings) => Some(Absence::Forwarded),
+        Some(_) | None => lacks_phone(cx, config, agent).then_some(Absence::NoPhone),
     }
 }
 

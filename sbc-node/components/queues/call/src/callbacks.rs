@@ -9,13 +9,14 @@ use std::time::Duration;
 use sbc_b2bua::service::{
     CallKey, Command, Dial, Progress, RingTarget, ServedCall, ServiceContext, ShardCommand, uri_in,
 };
+use sbc_contract::QueueEntry;
 use sbc_contract::call_id::CallId;
 use sbc_contract::media::{Play, PlayMode, Side};
 use sbc_contract::presence::uri_of;
 use sbc_contract::registrar::is_public_number;
 use sbc_contract::sip::UriRef;
 use sbc_queue_types::{
-    Address, CallReport, CallbackCommand, CallbackResult, CallerRequest, QueueEntry, QueueOutcome,
+    Address, CallReport, CallbackCommand, CallbackResult, CallerRequest, QueueOutcome,
 };
 
 use crate::sounds::configured_queue;

@@ -2,8 +2,8 @@
 
 use sbc_b2bua::service::{Command, FindCall, RingTarget, ServedCall, ServiceContext, ShardCommand};
 use sbc_contract::call_id::CallId;
-use sbc_contract::{EndCause, EndedBy};
-use sbc_queue_types::{CallReport, QueueCommand, QueueEntry, QueueOutcome};
+use sbc_contract::{EndCause, EndedBy, QueueEntry};
+use sbc_queue_types::{CallReport, QueueCommand, QueueOutcome};
 
 use crate::callbacks::call_agent;
 use crate::sounds::announce;

@@ -1,4 +1,4 @@
-//! Queues and park slots as a service of a call: the part that runs in the shard.
+//! Ring groups, queues and park slots as a service of a call: the part that runs in the shard.
 //!
 //! The registrar knows a queue or a slot as a user without a password, so routes, tenants, aliases and BLF need
 //! nothing new. A caller that waits has an ordinary answered call with the waiting room, a stateless peer inside its
@@ -11,6 +11,7 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `destination.rs` | the order of a ring group's members, and the admission to a queue |
 //! | `commands.rs` | the dispatcher's commands for a call |
 //! | `reports.rs` | the reports about calls |
 //! | `callbacks.rs` | the DTMF digits of a waiting caller, and the calls of a callback |
@@ -21,13 +22,14 @@
 mod agents;
 mod callbacks;
 mod commands;
+mod destination;
 mod reports;
 mod sounds;
 mod state;
 
 use sbc_b2bua::service::{
-    AdoptedRecord, CallKey, CallService, Command, Confirmation, FindCall, Rejection, ServedCall,
-    ServedLeg, ServiceContext, ShardCommand,
+    AdoptedRecord, CallKey, CallService, CallToService, Command, Confirmation, Destination,
+    FindCall, Rejection, ServedCall, ServedLeg, ServiceContext, ShardCommand,
 };
 use sbc_contract::media::{Digit, Latch};
 use sbc_contract::sip::Message;
@@ -84,25 +86,16 @@ impl CallService for Queues {
         Some(self.change_agent(cx, user, switch, &code))
     }
 
-    fn turns_away(&self, cx: &dyn ServiceContext, aor: &str) -> Option<QueueOutcome> {
-        let queue = plan_of(cx)?.queue(aor)?;
-        if !queue.is_open(cx.config().routing.zone(), cx.unix_ms() / 1_000) {
-            Some(QueueOutcome::Closed)
-        } else if self.unattended.contains(aor) {
-            Some(QueueOutcome::Unattended)
-        } else if self.full.contains(aor) {
-            Some(QueueOutcome::Full)
-        } else {
-            None
-        }
+    fn destination(&self, cx: &dyn ServiceContext, call: CallToService<'_>) -> Option<Destination> {
+        self.destination_of(cx, call)
     }
 
     fn is_full(&self, aor: &str) -> bool {
         self.full.contains(aor)
     }
 
-    fn idle_since_ms(&self, member: &str) -> Option<u64> {
-        Some(self.agents.get(member)?.idle_since_ms)
+    fn caller_label(&self, cx: &dyn ServiceContext, aor: &str) -> Option<Box<str>> {
+        plan_of(cx)?.queue(aor)?.label.clone()
     }
 
     /// The response may be the 487 for which the end of a cancelled call waits.

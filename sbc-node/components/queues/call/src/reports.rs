@@ -108,7 +108,7 @@ fn waiting_caller(
     Some(WaitingCaller {
         queue: room.user()?.into(),
         since_ms: entry.since_ms(call.answered_ms()?),
-        succeeds: entry.inherited.map(|position| position.call),
+        succeeds: entry.inherited.map(|position| CallRef(position.call.0)),
         caller: number_in(call.shown_name(Side::A)?),
         dialled: number_in(&room.dialog().remote),
         parker: parker.map(Address::from),

@@ -5,14 +5,12 @@ mod calls;
 mod exits;
 mod holidays;
 mod plan;
-mod queue_entry;
 
 pub use agents::*;
 pub use calls::*;
 pub use exits::*;
 pub use holidays::*;
 pub use plan::*;
-pub use queue_entry::*;
 
 /// `name@domain` of a ring group, a queue, a park slot, a user or an outside number.
 pub type Address = std::sync::Arc<str>;

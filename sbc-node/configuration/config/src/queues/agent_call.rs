@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_contract::queues::Acceptance;
+use sbc_queue_types::Acceptance;
 use toml::Spanned;
 
 use super::exits::key_of;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sbc_contract::queues::{Address, CallbackKey, Holiday, LeaveKey, Queue};
+use sbc_queue_types::{Address, CallbackKey, Holiday, LeaveKey, Queue};
 use toml::Spanned;
 
 use super::raw::{CallbackText, QueueText};

@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sbc_contract::RegistrarConfig;
-use sbc_contract::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup, Tier};
 use sbc_contract::registrar::{RegistrarPolicy, UserSettings, Users};
 use sbc_contract::routing::{NumberPattern, RoutingConfig};
+use sbc_queue_types::{Address, PriorityRule, Queue, QueuePlan, RingGroup, Tier};
 use toml::Spanned;
 
 use self::raw::{ParkText, QueueText, RingGroupText};

@@ -1,6 +1,6 @@
 //! `[[ring-group]]`, `[[pickup-group]]`, `[[queue]]` and `[[park]]` as the file has them.
 
-use sbc_contract::queues::{AgentOrder, RingOrder, WithoutAgents};
+use sbc_queue_types::{AgentOrder, RingOrder, WithoutAgents};
 use serde::Deserialize;
 use toml::Spanned;
 

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sbc_contract::RegistrarConfig;
-use sbc_contract::queues::{Address, QueuePlan};
 use sbc_contract::routing::{
     Field, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, TrunkConfig, translate_number,
 };
+use sbc_queue_types::{Address, QueuePlan};
 
 /// For each queue that has such agents, those to which no route leads.
 pub(crate) type UnroutedAgents = BTreeMap<Address, Vec<(Address, RouteFault)>>;

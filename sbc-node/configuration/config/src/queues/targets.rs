@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use hashbrown::HashSet;
 use sbc_contract::RegistrarConfig;
-use sbc_contract::queues::{Address, QueuePlan};
 use sbc_contract::registrar::is_public_number;
 use sbc_contract::routing::{RouteConfig, RouteTarget, RoutingConfig};
+use sbc_queue_types::{Address, QueuePlan};
 use toml::Spanned;
 
 use super::reach::{Reach, RouteFault, UnroutedAgents};

@@ -12,12 +12,13 @@ use sbc_config::Config;
 use sbc_contract::consult::{Reply, ServiceQuery};
 use sbc_contract::media::fake::FakeAnchor;
 use sbc_contract::net::{Flow, Interface, InterfaceId, Mode, ResolveQuery, Target, Transport};
-use sbc_contract::queues::QueueOutcome;
 use sbc_contract::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
 use sbc_contract::routing::{Peer, RejectCause, Routing, Trunk};
 use sbc_contract::sip::{self, Limits, Message, Method, UriRef};
 use sbc_contract::user_id::UserId;
-use sbc_contract::{Cdr, Command, Destination, Event, Input, Locate, Output, ShardCore, WallClock};
+use sbc_contract::{
+    Cdr, Command, Destination, Event, Input, Locate, Output, QueueOutcome, ShardCore, WallClock,
+};
 use sbc_core::shard::Core;
 use sbc_policy::script::Shared;
 use sbc_record::peers::{PeerNames, WAITING_ROOM_TRUNK, is_internal_peer};

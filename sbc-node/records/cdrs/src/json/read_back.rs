@@ -149,11 +149,11 @@ prop_compose! {
             Box::new(bot)
         });
         cdr.billing.queue = cdr.ringing_ms.map(|_| {
-            let outcome = sbc_contract::queues::QueueOutcome::Offer;
+            let outcome = sbc_contract::QueueOutcome::Offer;
             let name: std::sync::Arc<str> = text.as_str().into();
-            let turned_away = vec![(name.clone(), sbc_contract::queues::QueueOutcome::Full)];
-            let plain = sbc_contract::queues::QueueEntry::new(name.clone(), outcome);
-            Box::new(sbc_contract::queues::QueueEntry { agent: Some(name), turned_away, ..plain })
+            let turned_away = vec![(name.clone(), sbc_contract::QueueOutcome::Full)];
+            let plain = sbc_contract::QueueEntry::new(name.clone(), outcome);
+            Box::new(sbc_contract::QueueEntry { agent: Some(name), turned_away, ..plain })
         });
         cdr.billing.skipped_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
         cdr.media.iter_mut().for_each(|stream| stream.b.is_receive_only = true);

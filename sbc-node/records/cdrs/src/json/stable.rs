@@ -12,12 +12,12 @@ use sbc_contract::media::{
     Encryption, FaxReport, Interval, Mos, Quality, Side, SideStats, StreamStats, Suite, Transcoding,
 };
 use sbc_contract::net::{TlsFault, Transport};
-use sbc_contract::queues::{QueueEntry, QueueOutcome};
 use sbc_contract::routing::{RejectCause, TrunkConfig};
 use sbc_contract::{
     AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, EndCause, EndedBy, Gap,
     RecordingFailure, RecordingFault, RecordingPart, RecordingTarget, Refused,
 };
+use sbc_contract::{QueueEntry, QueueOutcome};
 
 /// A text with every kind of character that needs an escape, and some that need none.
 const AWKWARD: &str = "a\"\\\u{0}\u{1f}\u{7f}\t\r\n/grün☎\u{2028}";

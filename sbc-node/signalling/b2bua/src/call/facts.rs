@@ -11,12 +11,12 @@ use super::owner::Owner;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::contract::{
-    AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, EndCause, EndedBy, Refused,
-    ReplicatedCall, ReplicatedSetup, TAKEOVERS_MAX, Written,
+    AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, ContextHeader, EndCause,
+    EndedBy, QueueEntry, QueueOutcome, Refused, ReplicatedCall, ReplicatedSetup, TAKEOVERS_MAX,
+    Written,
 };
 use crate::media::Side;
 use crate::passport::Signature;
-use crate::queues::{Address, ContextHeader, QueueEntry, QueueOutcome};
 use crate::redact;
 use crate::script::Vars;
 use crate::sip::{UriRef, reason_phrase};
@@ -224,7 +224,7 @@ impl Facts {
     }
 
     /// The wait ends in this way, or will if the party that is called answers.
-    pub(crate) fn queue_result(&mut self, agent: Option<Address>, outcome: QueueOutcome) {
+    pub(crate) fn queue_result(&mut self, agent: Option<Arc<str>>, outcome: QueueOutcome) {
         if let Some(entry) = &mut self.billing.queue {
             entry.agent = agent;
             entry.outcome = outcome;
@@ -403,9 +403,7 @@ impl Facts {
 
     /// The CDR of a call with the caller `a`. It lacks the names, the targets and the media.
     pub(crate) fn cdr(&self, call: CallId, a: &Leg, by: EndedBy, now_ms: u64) -> Cdr {
-        // The gateway hangs up in the place of a bot that it has lost.
-        let is_lost = |bot: &CdrBot| bot.report.is_lost && by == EndedBy::side(bot.side);
-        let is_bot_lost = self.bot.as_deref().is_some_and(is_lost);
+        let is_bot_lost = self.bot.as_deref().is_some_and(|bot| bot.is_lost_at(by));
         Cdr {
             call,
             started_ms: self.started_ms,

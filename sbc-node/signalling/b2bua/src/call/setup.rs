@@ -11,10 +11,11 @@ use super::leg::{Leg, PeerPreconditions};
 use super::redirections::Search;
 use super::signing::Signing;
 use super::transfer::{BridgedDial, Referred};
-use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
+use crate::contract::{
+    ContextHeader, Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId,
+};
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
-use crate::queues::ContextHeader;
 use crate::registrar::{LocatedContact, Unreached};
 use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk, TrunkConfig, TrunkId};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};

@@ -27,7 +27,7 @@ use crate::call::{
     Taker, Transfer, TransferTarget, reordered, slot,
 };
 use crate::contract::{
-    AdoptMode, Billing, Input, JoinMessage, MovedDialog, Record, ReplicatedCall,
+    AdoptMode, Billing, Input, JoinMessage, MovedDialog, QueueOutcome, Record, ReplicatedCall,
     ReplicatedStreamSide,
 };
 use crate::dialogs::UserAgent;
@@ -37,7 +37,6 @@ use crate::inbound::permission;
 use crate::media::Side;
 use crate::message::wire;
 use crate::offer_answer::transfer::{audio_position, match_sessions};
-use crate::queues::QueueOutcome;
 use crate::routing::RecordPolicy;
 use crate::sip::{MAX_FORWARDS, Method};
 use crate::view::CallViews;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::contract::{ContextHeader, InheritedPosition, QueueEntry, QueueOutcome};
 use crate::env::Cx;
 use crate::media::Side;
-use crate::queues::{CallRef, ContextHeader, InheritedPosition, QueueEntry, QueueOutcome};
 use crate::view::CallView;
 
 /// The headers with which the transferee of a call has come to a queue. It is side A of its wait, and of
@@ -22,8 +22,7 @@ pub(super) fn context_of_transferee(call: CallView<'_>) -> Vec<ContextHeader> {
 pub(super) fn of_successor(call: CallView<'_>) -> Option<Box<QueueEntry>> {
     call.waiting_room()?;
     let entry = call.facts.billing().queue.as_ref()?;
-    let position =
-        InheritedPosition { call: CallRef(call.key.id.0), since_ms: call.waits_since_ms()? };
+    let position = InheritedPosition { call: call.key.id, since_ms: call.waits_since_ms()? };
     Some(Box::new(QueueEntry {
         inherited: Some(position),
         context: entry.context.clone(),

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use crate::accounts::Accounts;
 use crate::call::{Attempt, CallKey, DialogRef, FORK_OVER, Setup};
 use crate::contract::{Config, Event, WallClock, WatchReport};
-use crate::env::{Cx, absence};
+use crate::env::Cx;
 use crate::inbound::permission::first_trunk;
 use crate::media::Side;
 use crate::presence::Presence;
-use crate::queues::Absence;
 use crate::registrar::Registrar;
 use crate::routing::Trunk;
 use crate::script::Hook;
@@ -115,11 +114,6 @@ impl ServiceContext for Cx<'_> {
 
     fn owns_user(&self, aor: &str) -> bool {
         users::owner(self, aor) == self.env.node.shard()
-    }
-
-    fn absence(&self, aor: &str) -> Option<Absence> {
-        let config = self.env.config.registrar.as_ref()?;
-        config.settings_of(aor).and_then(|settings| absence(config, aor, &settings))
     }
 
     fn registrar(&self) -> Option<&Registrar> {

@@ -5,10 +5,9 @@
 use super::CallTable;
 use super::call::Call;
 use crate::call::{CallKey, TargetKind, TransferTarget};
-use crate::contract::Obstacle;
+use crate::contract::{Obstacle, QueueOutcome};
 use crate::env::Cx;
 use crate::media::Side;
-use crate::queues::QueueOutcome;
 use crate::service;
 use crate::takeover::hand_over::group_of;
 use crate::user_id::UserId;

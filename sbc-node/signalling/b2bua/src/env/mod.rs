@@ -1,7 +1,6 @@
 //! The environment of a call: transactions, timers, identifiers, routing, the media anchor and the
 //! queue of outputs. Each shard has one [`Env`] and one [`Users`]; operations get them in a [`Cx`].
 
-mod agents;
 mod bugs;
 mod client_result;
 mod dialog_lookups;
@@ -23,7 +22,6 @@ mod users;
 mod waiting;
 mod watches;
 
-pub(crate) use agents::*;
 pub(crate) use bugs::*;
 pub use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;
@@ -485,6 +483,15 @@ impl Cx<'_> {
     /// Whether the peer is a part of this node, such as a bot's gateway.
     pub(crate) fn is_internal(&self, dest: &PeerPath) -> bool {
         self.listener(dest).is_some_and(|listener| listener.local == INTERNAL)
+    }
+
+    /// Whether a service takes the calls to this address: a ring group, a queue or a park slot.
+    pub(crate) fn is_service_address(&self, aor: &str) -> bool {
+        self.env.config.registrar.as_ref().is_some_and(|config| config.is_service_address(aor))
+    }
+
+    pub(crate) fn is_park_slot(&self, aor: &str) -> bool {
+        self.env.config.registrar.as_ref().is_some_and(|config| config.is_park_slot(aor))
     }
 
     /// The state of the address group at whose address a message arrived.

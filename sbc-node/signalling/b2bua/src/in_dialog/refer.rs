@@ -7,7 +7,7 @@ use crate::call::{
     TransferTarget, allows,
 };
 use crate::contract::{CalledNumber, Replaced};
-use crate::env::{Cx, queue_plan};
+use crate::env::Cx;
 use crate::inbound::originator::Originator;
 use crate::inbound::tenancy;
 use crate::media::Side;
@@ -104,13 +104,14 @@ impl Referral {
 
     /// Whether the target is a ring group or a queue, or a party that one of them has called.
     fn is_to_service(&self, cx: &Cx<'_>, by: &Originator, refer_to: UriRef<'_>) -> bool {
-        let Some(plan) = queue_plan(cx) else { return false };
         let is_served = match self {
-            Referral::Attended(replaced) => replaced.users.iter().any(|it| plan.serves(it.aor())),
+            Referral::Attended(replaced) => {
+                replaced.users.iter().any(|it| cx.is_service_address(it.aor()))
+            }
             Referral::Blind | Referral::Ringing(_) | Referral::Unknown => false,
         };
         let target = user_of(cx, by, self.target(cx, by.trunk(), refer_to));
-        is_served || target.is_some_and(|target| plan.serves(&target))
+        is_served || target.is_some_and(|target| cx.is_service_address(&target))
     }
 
     /// Whether the caller that waits in `call` sends this REFER to give its position to the party of its other
@@ -145,8 +146,8 @@ impl Referral {
 /// Whether a group, a queue, a slot or a transfer by the SBC has brought the parties of a call together.
 fn is_handed_on(cx: &Cx<'_>, call: CallView<'_>) -> bool {
     let billing = call.facts.billing();
-    let by_service = billing.user.as_deref().zip(queue_plan(cx));
-    billing.transfer_of.is_some() || by_service.is_some_and(|(user, plan)| plan.serves(user))
+    let is_by_service = billing.user.as_deref().is_some_and(|user| cx.is_service_address(user));
+    billing.transfer_of.is_some() || is_by_service
 }
 
 /// The address of the user, group, queue or slot that a URI names, if the party may reach it.

@@ -14,12 +14,11 @@ use std::time::Duration;
 use super::originator::Originator;
 use crate::call::{Client, FraudEntry, Initiation, Leg, Outsider, Owner};
 use crate::consult::{Decision, RedirectTo};
-use crate::contract::Billing;
-use crate::env::{Cx, Refuse, queue_plan};
+use crate::contract::{Billing, QueueOutcome};
+use crate::env::{Cx, Refuse};
 use crate::grounds::{Barred, Grounds, LimitReached};
 use crate::media::Side;
 use crate::message::ims;
-use crate::queues::QueueOutcome;
 use crate::registrar::KnownUsers;
 use crate::routing::{
     Caller, Claims, CountedIn, Field, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery,
@@ -166,7 +165,7 @@ pub(crate) fn trunk_of_payer<'a>(cx: &'a Cx<'_>, billing: &Billing) -> Option<&'
 
 /// A call to `number` as the limits see it, if `user` pays for it.
 pub(crate) fn caller<'a>(cx: &Cx<'_>, user: Option<&'a str>, number: &'a str) -> Caller<'a> {
-    let is_service = user.zip(queue_plan(cx)).is_some_and(|(user, plan)| plan.serves(user));
+    let is_service = user.is_some_and(|user| cx.is_service_address(user));
     Caller { user, number, is_service, ..Caller::default() }
 }
 
@@ -208,11 +207,6 @@ fn count_caller(cx: &Cx<'_>, caller: &Caller<'_>) -> Option<Permit> {
     cx.env.routing.admit_call(cx.now, caller, true, &mut Claims::default()).ok()
 }
 
-/// Whether an address is that of a park slot.
-pub(crate) fn is_slot(cx: &Cx<'_>, user: &UserId) -> bool {
-    queue_plan(cx).and_then(|plan| plan.queue(user.aor())).is_some_and(|queue| queue.is_slot)
-}
-
 /// Like [`count`], for the user that pays for a call with leg `b`. A parked call counts for the domain of the user
 /// that has parked it, but not for that user.
 pub(crate) fn count_payer(cx: &Cx<'_>, billing: &Billing, b: &Leg, number: &str) -> Option<Permit> {
@@ -220,7 +214,7 @@ pub(crate) fn count_payer(cx: &Cx<'_>, billing: &Billing, b: &Leg, number: &str)
     let mut payer = caller(cx, billing.user.as_deref(), number);
     if billing.transfer_of.is_some()
         && b.trunk.config.is_waiting_room()
-        && b.user.as_ref().is_some_and(|room| is_slot(cx, room))
+        && b.user.as_ref().is_some_and(|room| cx.is_park_slot(room.aor()))
     {
         payer.counted_in = CountedIn::Domain;
     }
@@ -236,7 +230,7 @@ pub(crate) fn count_transferee(cx: &Cx<'_>, a: &Leg) -> Option<Permit> {
 /// for the domain already, as one of the slot.
 pub(crate) fn count_parker(cx: &Cx<'_>, billing: &Billing) -> Option<Permit> {
     let entry = billing.queue.as_ref().filter(|entry| entry.outcome == QueueOutcome::Offer)?;
-    if billing.is_picked_up || !queue_plan(cx)?.is_slot(&entry.queue) {
+    if billing.is_picked_up || !cx.is_park_slot(&entry.queue) {
         return None;
     }
     let parker = caller(cx, Some(entry.agent.as_deref()?), "");

@@ -14,9 +14,7 @@ use super::{own_contact, texts};
 use crate::call::{Initiation, PeerPath, PendingRequest, Recipient, Referral};
 use crate::contract::{RETURN_PATH_HEADER, ResolveError, TEXT_SENDER_HEADER};
 use crate::dialog::Dialog;
-use crate::env::{
-    Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent, queue_plan,
-};
+use crate::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::inbound::originator::Originator;
 use crate::inbound::{demands, refusal, tenancy};
 use crate::message::body::{any_body, finish_with_body};
@@ -61,14 +59,11 @@ impl Relay {
 
     /// The members of a ring group that are users of its domain. A queue or a slot has none.
     fn members(&self, cx: &Cx<'_>, name: &UserId) -> Vec<Branch> {
-        let config = cx.env.config.registrar.as_ref();
-        let group = queue_plan(cx).and_then(|plan| plan.group(name.aor()));
-        let (Some(config), Some(group), Some(hop)) =
-            (config, group, self.plan.targets.get(self.hop))
+        let (Some(config), Some(hop)) = (&cx.env.config.registrar, self.plan.targets.get(self.hop))
         else {
             return Vec::new();
         };
-        let is_user = |aor: &str| config.users.knows(aor) && !config.queues.serves(aor);
+        let is_user = |aor: &str| config.users.knows(aor) && !config.is_service_address(aor);
         // Each member gets a copy of the plan with itself as the only target.
         let branch = |member: &str| {
             let member = UserId::new(config.users.resolve(member));
@@ -85,7 +80,7 @@ impl Relay {
             let is_own = is_user(member.aor()) && member.domain() == name.domain();
             (is_own && is_found).then_some((plan, None))
         };
-        group.members.iter().filter_map(|member| branch(member)).collect()
+        config.group_members(name.aor()).iter().filter_map(|member| branch(member)).collect()
     }
 
     /// Records that a target without TLS was left out of a request for a `sips:` URI.
@@ -287,7 +282,7 @@ impl Relays {
                     let sender = (&relay.from.config, relay.user.as_ref());
                     let callee = UserId::new(&*ask.aor);
                     tenancy::present_caller(cx, &mut relay.plan, relay.hop, sender, &callee);
-                    if is_message && queue_plan(cx).is_some_and(|it| it.serves(callee.aor())) {
+                    if is_message && cx.is_service_address(callee.aor()) {
                         let members = relay.members(cx, &callee);
                         if members.is_empty() {
                             relay.failure = Some(404);

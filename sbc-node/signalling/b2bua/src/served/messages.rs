@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::push;
 use crate::call::PeerPath;
-use crate::env::{Cx, PendingDelivery, Purpose, Sent, queue_plan};
+use crate::env::{Cx, PendingDelivery, Purpose, Sent};
 use crate::ids::ShardHint;
 use crate::inbound::{permission, tenancy};
 use crate::message::hide::{self, Crossing};
@@ -92,7 +92,7 @@ fn crossing_headers(request: &Message, crossing: &Crossing<'_>) -> Box<str> {
 /// Stores a MESSAGE for a user of this shard, sends it to the phones that are awake, and wakes the others.
 pub(super) fn store(cx: &mut Cx<'_>, ask: &Ask, salt: u64) -> PresenceReply {
     // A group, a queue or a slot never registers.
-    if queue_plan(cx).is_some_and(|plan| plan.serves(&ask.aor)) {
+    if cx.is_service_address(&ask.aor) {
         return PresenceReply::new(480, "");
     }
     let (Some(presence), Some(envelope)) = (&mut cx.users.presence, &ask.envelope) else {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use crate::call::CallKey;
 use crate::consult::ServiceQuery;
-use crate::contract::{CdrBot, EndedBy};
+use crate::contract::{AttemptCause, CdrBot, EndedBy, QueueEntry, QueueOutcome};
 use crate::media::{Play, Side};
 use crate::presence::PresenceReply;
-use crate::queues::{Address, QueueEntry, QueueOutcome};
+use crate::user_id::UserId;
 
 /// A change to one call. The commands of a list run in order, and a transfer that cannot begin ends the list.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub enum Command {
     HangUp { by: EndedBy, reason: Option<&'static str> },
     /// Transfers a caller that waits. The queue or park slot on side B is the transferor, and pays.
     /// Without `target`, the party is called as if it were dialled, so its forwarding applies.
-    TransferWaiting { to: Address, target: Option<RingTarget> },
+    TransferWaiting { to: Arc<str>, target: Option<RingTarget> },
     /// Continues a [`Dial`]: calls the second party in the name of `owner`, and connects it to the first one.
-    DialSecond { owner: Address, to: Address, target: RingTarget },
+    DialSecond { owner: Arc<str>, to: Arc<str>, target: RingTarget },
     /// Sets the agent and the outcome in the queue entry of the call's CDR.
-    SetOutcome { agent: Option<Address>, outcome: QueueOutcome },
+    SetOutcome { agent: Option<Arc<str>>, outcome: QueueOutcome },
     /// Runs [`after_event`](super::CallService::after_event) at this time, unless another event comes first.
     /// Any event cancels the request, so repeat it after each one.
     WakeAt(Instant),
@@ -37,6 +37,27 @@ pub struct RingTarget {
     pub ring: Duration,
     /// The queue entry in the CDR of the new call.
     pub entry: Box<QueueEntry>,
+}
+
+/// The decision of a service about a call to one of its addresses. That address pays for the calls that follow.
+#[derive(Debug)]
+pub enum Destination {
+    /// Calls the party that has the call which this INVITE replaces. `owner` has called that party, and pays.
+    /// The forwarding of the dialled address does not apply.
+    Replace { owner: UserId, to: Arc<str>, target: RingTarget },
+    /// Calls the members, all at once or in this order, and then the fallback.
+    Ring { members: Vec<Arc<str>>, ring: Duration, is_together: bool, fallback: Option<Arc<str>> },
+    /// The waiting room answers the call.
+    Wait(Box<QueueEntry>),
+    /// The call goes to the fallback, and without one fails with this status.
+    TurnAway {
+        entry: Box<QueueEntry>,
+        status: u16,
+        cause: AttemptCause,
+        fallback: Option<Arc<str>>,
+        /// The reason in the Diversion header for the fallback (RFC 5806 §4).
+        reason: &'static str,
+    },
 }
 
 /// The result of a component's command.
@@ -59,9 +80,9 @@ pub enum ShardCommand {
 #[derive(Debug)]
 pub struct Dial {
     /// The user or queue whose routes and limits apply, and which pays.
-    pub owner: Address,
-    pub first: Address,
-    pub second: Address,
+    pub owner: Arc<str>,
+    pub first: Arc<str>,
+    pub second: Arc<str>,
     /// The value of From in the INVITE to the first party.
     pub from: String,
     pub target: RingTarget,

@@ -9,7 +9,6 @@ use crate::call::CallKey;
 use crate::contract::{Config, Event, WallClock, WatchReport};
 use crate::media::Side;
 use crate::presence::Presence;
-use crate::queues::Absence;
 use crate::registrar::Registrar;
 use crate::routing::Trunk;
 use crate::transaction::ClientId;
@@ -62,8 +61,6 @@ pub trait ServiceContext {
 
     /// Whether this shard keeps the bindings of a user.
     fn owns_user(&self, aor: &str) -> bool;
-    /// The setting of a user that takes it out of its ring groups and queues.
-    fn absence(&self, aor: &str) -> Option<Absence>;
     fn registrar(&self) -> Option<&Registrar>;
     fn presence(&self) -> Option<&Presence>;
     fn presence_mut(&mut self) -> Option<&mut Presence>;

@@ -1,10 +1,10 @@
 //! The trait of a service: the points at which the B2BUA informs or asks it.
 
 use super::command::{
-    Command, Confirmation, Consultation, Rejection, ShardCommand, SubscriptionStep,
+    Command, Confirmation, Consultation, Destination, Rejection, ShardCommand, SubscriptionStep,
 };
 use super::context::ServiceContext;
-use super::view::{IncomingInvite, OutgoingInvite, ServedCall, ServedLeg};
+use super::view::{CallToService, IncomingInvite, OutgoingInvite, ServedCall, ServedLeg};
 use crate::call::CallKey;
 use crate::call_id::CallId;
 use crate::consult::{Reply, ServiceQuery};
@@ -13,7 +13,6 @@ use crate::contract::{
 };
 use crate::media::{Digit, Side};
 use crate::presence::{Ask, PresenceReply};
-use crate::queues::QueueOutcome;
 use crate::sip::{Builder, Message};
 use crate::user_id::UserId;
 
@@ -105,8 +104,8 @@ pub trait CallService: Send {
 
     // The call is sent to its targets.
 
-    /// The reason why the queue or park slot at this address takes no caller now.
-    fn turns_away(&self, cx: &dyn ServiceContext, aor: &str) -> Option<QueueOutcome> {
+    /// Decides where a call goes whose target is an address of this service.
+    fn destination(&self, cx: &dyn ServiceContext, call: CallToService<'_>) -> Option<Destination> {
         None
     }
 
@@ -115,8 +114,8 @@ pub trait CallService: Send {
         false
     }
 
-    /// The time since which a member of a ring group has had no call.
-    fn idle_since_ms(&self, member: &str) -> Option<u64> {
+    /// The text before the caller's name on a phone that this address of the service calls.
+    fn caller_label(&self, cx: &dyn ServiceContext, aor: &str) -> Option<Box<str>> {
         None
     }
 

@@ -28,14 +28,17 @@ mod list;
 mod view;
 
 pub use command::{
-    Command, Confirmation, Consultation, Dial, Rejection, RingTarget, ShardCommand,
+    Command, Confirmation, Consultation, Destination, Dial, Rejection, RingTarget, ShardCommand,
     SubscriptionStep,
 };
 pub use context::ServiceContext;
 pub use hooks::{AdoptedRecord, CallService, FindCall};
 pub use list::{are_idle, bindings_changed, configure, install, phone_registered};
 pub(crate) use list::{each, each_of_calls, find, find_mut, find_of_calls, follow_calls, with};
-pub use view::{IncomingInvite, OutgoingInvite, ServedCall, ServedLeg, contact_of, sdp_of, uri_in};
+pub use view::{
+    CallToService, IncomingInvite, OutgoingInvite, ServedCall, ServedLeg, contact_of, sdp_of,
+    uri_in,
+};
 
 pub use crate::accounts::{Accounts, claimed_numbers};
 pub use crate::call::{CallKey, Diverted};

@@ -18,6 +18,16 @@ use crate::transaction::ClientId;
 use crate::user_id::UserId;
 use crate::view::{CallView, Progress};
 
+/// A call whose next target is an address of a service.
+#[derive(Clone, Copy)]
+pub struct CallToService<'a> {
+    pub called: &'a UserId,
+    /// The dialogs that the call replaces (RFC 3891).
+    pub replaced: Option<&'a Replaced>,
+    /// Whether the SBC makes this call to carry out a REFER.
+    pub is_referred: bool,
+}
+
 /// A call. Side A is the caller, and times are Unix milliseconds.
 #[derive(Clone, Copy)]
 pub struct ServedCall<'a>(pub(crate) CallView<'a>);

@@ -8,7 +8,7 @@ use super::dial::{First, own_flow, own_invite};
 use super::invite::Opening;
 use crate::call::{CallKey, Initiation, Member, Owner, Redirections};
 use crate::consult::Decision;
-use crate::env::{Cx, GroupState, queue_plan};
+use crate::env::{Cx, GroupState};
 use crate::inbound::originator::Originator;
 use crate::inbound::permission::first_trunk;
 use crate::message::wire;
@@ -27,7 +27,7 @@ pub(crate) fn may_call_back(cx: &mut Cx<'_>, queue: &UserId, to: &str) -> bool {
     let Some(trunk) = first_trunk(cx).cloned() else { return false };
     let users = cx.env.config.registrar.as_ref().map(|config| &config.users);
     let called = users.map_or(to, |users| users.main_address(users.resolve(to)));
-    if queue_plan(cx).is_some_and(|plan| plan.serves(called)) {
+    if cx.is_service_address(called) {
         return false;
     }
     let by = Originator::of_owner(cx, Owner::new(None, trunk.clone(), Some(queue.clone())));

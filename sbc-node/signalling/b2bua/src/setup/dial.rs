@@ -17,7 +17,7 @@ use crate::call::{
 };
 use crate::call_id::CallId;
 use crate::contract::{Billing, Dial, NotDialled};
-use crate::env::{Cx, GroupState, new_call_id, queue_plan};
+use crate::env::{Cx, GroupState, new_call_id};
 use crate::ids::ShardHint;
 use crate::inbound::emergency::may_begin_call;
 use crate::inbound::originator::Originator;
@@ -48,7 +48,7 @@ pub(crate) fn first_call(
     let aor = registrar.aor(name, host);
     // Another system may know further users.
     if !UserSettings::is_target(&aor)
-        || queue_plan(cx).is_some_and(|plan| plan.serves(&aor))
+        || cx.is_service_address(&aor)
         || (registrar.remote().is_none() && !users.is_empty() && !users.has(&aor))
     {
         return Err(NotDialled::UnknownUser);

@@ -10,9 +10,8 @@ use super::clearance::target_uri;
 use super::loops;
 use crate::call::{CallAccount, CalledUser, Failure, Search, Setup, Trying};
 use crate::contract::{AttemptCause, Replaced};
-use crate::env::{Cx, absence, users_trunk_on};
+use crate::env::{Cx, users_trunk_on};
 use crate::parts::Dialer;
-use crate::queues::Absence;
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
 use crate::routing::Trunk;
 
@@ -117,10 +116,14 @@ impl Dialer<'_> {
         // A member that is away is left out of its group.
         let is_member = self.setup.search.redirections.member_ring.is_some();
         let config = cx.env.config.registrar.as_ref();
-        let away = match config.and_then(|it| absence(it, called.user.aor(), &settings)) {
-            Some(Absence::DoNotDisturb) => Some(AttemptCause::DoNotDisturb),
-            Some(Absence::Forwarded) if is_member => Some(AttemptCause::Forwarded),
-            Some(Absence::Forwarded | Absence::NoPhone) | None => None,
+        let away = if settings.do_not_disturb {
+            Some(AttemptCause::DoNotDisturb)
+        } else if is_member
+            && config.is_some_and(|it| it.is_forwarded_away(called.user.aor(), &settings))
+        {
+            Some(AttemptCause::Forwarded)
+        } else {
+            None
         };
         let Some(trying) = self.setup.trying_mut() else { return false };
         // If several users ring together, they cover for one another and none of them forwards the

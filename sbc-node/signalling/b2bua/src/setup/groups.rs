@@ -1,135 +1,110 @@
 //! Calls to ring groups, queues and park slots, which the registrar knows as users without phones.
 //!
-//! A ring group forwards the call to each of its members (`redirect.rs`), so every one of them passes the
-//! routes, the script, the limits and the tenant of the group. A queue or a slot lets the waiting room
-//! answer (`shard/waiting_room.rs`); the service of queues goes on from there.
+//! The service of such an address chooses a [`Destination`], and this file sends the call there. Members are called
+//! by forwarding (`redirect.rs`), so every one of them passes the routes, the script, the limits and the tenant of
+//! the group. For a caller that waits, the waiting room answers (`shard/waiting_room.rs`).
+
+use std::sync::Arc;
 
 use super::redirect::diverting_uri;
 use super::{loops, queue_entry, users};
 use crate::call::{
     Contact, Diverted, Failure, Initiation, Member, Owner, QueueStay, Redirection, Search,
 };
-use crate::contract::AttemptCause;
-use crate::env::{Cx, queue_plan};
+use crate::contract::{AttemptCause, QueueEntry};
+use crate::env::Cx;
 use crate::inbound::originator::Originator;
 use crate::inbound::permission::first_trunk;
 use crate::parts::Dialer;
 use crate::presence::uri_of;
-use crate::queues::{
-    Address, InheritedPosition, Queue, QueueEntry, QueueOutcome, QueuePlan, RingGroup, RingOrder,
-};
-use crate::registrar::is_public_number;
 use crate::routing::{Claims, TrunkConfig};
-use crate::service;
+use crate::service::{self, CallToService, Destination};
 use crate::user_id::UserId;
 
 impl Dialer<'_> {
     /// Serves the attempt that has looked up `called`. Returns `false` if that is an ordinary user.
     pub(super) fn reach_service(&mut self, cx: &mut Cx<'_>, number: u16, called: &UserId) -> bool {
-        let Some(plan) = queue_plan(cx).filter(|plan| plan.serves(called.aor())).cloned() else {
+        if !cx.is_service_address(called.aor()) {
             return false;
-        };
+        }
         // A route or the script may have turned the number of a member into that of a group.
         if self.setup.search.redirections.member_ring.is_some() {
             self.attempt_failed(cx, number, 480, None);
-        } else if self.reach_agent(cx, number, &plan) {
-            // The queue has served this call already.
-        } else if self.is_turned_away(cx, number, &[]) {
-            // It forwards its calls or takes none, like any user.
-        } else if let Some(group) = plan.group(called.aor()) {
-            self.ring_group(cx, number, called, group);
-        } else if let Some(queue) = plan.queue(called.aor()) {
-            self.enter_queue(cx, number, called, queue);
+            return true;
         }
-        true
-    }
-
-    /// Sends an INVITE that replaces the call between a queue's caller and its agent to that agent. Its sender
-    /// knows only the queue's number. Returns `false` for any other INVITE.
-    fn reach_agent(&mut self, cx: &mut Cx<'_>, number: u16, plan: &QueuePlan) -> bool {
-        let offer = self.setup.replaced.as_ref().and_then(|replaced| replaced.offer.as_deref());
-        let Some(offer) = offer.cloned() else { return false };
-        // The dialled queue may have sent the caller on to another, so the offer says whose agent it is.
-        let name = &UserId::new(&*offer.queue);
-        let Some((agent, queue)) = offer.agent.as_ref().zip(plan.queue(name.aor())) else {
-            return false;
+        let call = CallToService {
+            called,
+            replaced: self.setup.replaced.as_ref(),
+            is_referred: self.setup.referred.is_some(),
         };
-        let member = Member { ring: queue.ring, is_together: false };
-        let contacts = Vec::from_iter(self.setup.search.member_of(cx, name, agent, member));
-        self.account.facts.queued(offer);
-        self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
+        let Some((_, destination)) = service::find(cx, |it| it.destination(cx, call)) else {
+            cx.bug("no service takes the calls to a service's address");
+            self.attempt_failed(cx, number, 500, None);
+            return true;
+        };
+        if !matches!(destination, Destination::Replace { .. }) {
+            // The address may forward its calls or take none, like any user.
+            if self.is_turned_away(cx, number, &[]) {
+                return true;
+            }
+            if cx.is_park_slot(called.aor()) && !self.is_parked_in(cx, called) {
+                self.divert(cx, number, Vec::new(), Failure::own(404, AttemptCause::Offline));
+                return true;
+            }
+        }
+        self.send_to_destination(cx, number, called, destination);
         true
     }
 
-    fn ring_group(&mut self, cx: &mut Cx<'_>, number: u16, name: &UserId, group: &RingGroup) {
-        let search = &self.setup.search;
-        let mut members: Vec<&Address> = group.members.iter().collect();
-        // Of members that ring together, the last stays in the limits and the fraud profile of the group.
-        match group.order {
-            RingOrder::All => members.sort_by_key(|member| is_outside(cx, member)),
-            RingOrder::Listed => {}
-            RingOrder::LongestIdle => members.sort_by_key(|member| {
-                let idle = service::find(cx, |service| service.idle_since_ms(member));
-                (is_outside(cx, member), idle.map_or(0, |(_, since_ms)| since_ms))
-            }),
+    fn send_to_destination(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        name: &UserId,
+        to: Destination,
+    ) {
+        let forwarded = Failure::own(480, AttemptCause::Forwarded);
+        match to {
+            Destination::Replace { owner, to, target } => {
+                let member = Member { ring: target.ring, is_together: false };
+                let contact = self.setup.search.member_of(cx, &owner, &to, member);
+                self.account.facts.queued(*target.entry);
+                self.divert(cx, number, Vec::from_iter(contact), forwarded);
+            }
+            Destination::Ring { members, ring, is_together, fallback } => {
+                let mut contacts =
+                    self.members_to_ring(cx, name, &members, Member { ring, is_together });
+                contacts.extend(self.setup.search.fallback_of(cx, name, fallback, "no-answer"));
+                self.divert(cx, number, contacts, forwarded);
+            }
+            Destination::Wait(entry) => self.call_waiting_room(cx, number, name, *entry),
+            Destination::TurnAway { entry, status, cause, fallback, reason } => {
+                self.account.facts.queued(*entry);
+                let contact = self.setup.search.fallback_of(cx, name, fallback, reason);
+                self.divert(cx, number, Vec::from_iter(contact), Failure::own(status, cause));
+            }
         }
-        members
-            .retain(|to| !loops::is_caller(cx, self.account.a, &search.invite, name, &uri_of(to)));
+    }
+
+    /// The contacts of a group's members, without the caller itself and without those that have sent the call here.
+    fn members_to_ring(
+        &self,
+        cx: &Cx<'_>,
+        group: &UserId,
+        members: &[Arc<str>],
+        terms: Member,
+    ) -> Vec<Contact> {
+        let search = &self.setup.search;
         let mut contacts = Vec::new();
         for to in members {
-            let is_together = group.order == RingOrder::All && !contacts.is_empty();
-            contacts.extend(search.member_of(
-                cx,
-                name,
-                to,
-                Member { ring: group.ring, is_together },
-            ));
+            if loops::is_caller(cx, self.account.a, &search.invite, group, &uri_of(to)) {
+                continue;
+            }
+            // `is_together` says that a member rings with the one before it, so the first never has it.
+            let is_together = terms.is_together && !contacts.is_empty();
+            contacts.extend(search.member_of(cx, group, to, Member { is_together, ..terms }));
         }
-        let fallback = group.fallback.as_ref();
-        let initiation = Initiation::GroupFallback;
-        contacts.extend(
-            fallback
-                .and_then(|to| search.contact_of(cx, initiation, name, uri_of(to), "no-answer")),
-        );
-        self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
-    }
-
-    fn enter_queue(&mut self, cx: &mut Cx<'_>, number: u16, name: &UserId, queue: &Queue) {
-        if queue.is_slot && !self.is_parked_in(cx, name) {
-            return self.divert(cx, number, Vec::new(), Failure::own(404, AttemptCause::Offline));
-        }
-        let entry = |outcome| QueueEntry::new(name.into(), outcome);
-        // The transferor was let in, and has waited for this position.
-        if let Some(position) = self.inherited_position(name) {
-            let entry = QueueEntry { inherited: Some(position), ..entry(QueueOutcome::Other) };
-            return self.call_waiting_room(cx, number, name, entry);
-        }
-        let Some((_, outcome)) = service::find(cx, |it| it.turns_away(cx, name.aor())) else {
-            return self.call_waiting_room(cx, number, name, entry(QueueOutcome::Other));
-        };
-        // The reason is that of the Diversion header for the queue's fallback (RFC 5806 §4).
-        let (reason, failure) = if outcome == QueueOutcome::Full {
-            ("user-busy", Failure::own(486, AttemptCause::Full(None)))
-        } else if outcome == QueueOutcome::Closed {
-            ("time-of-day", Failure::own(480, AttemptCause::Forwarded))
-        } else {
-            ("unavailable", Failure::own(480, AttemptCause::Forwarded))
-        };
-        self.account.facts.queued(entry(outcome));
-        // The user that tries to park a call in a taken slot keeps the call.
-        let fallback = if queue.is_slot { None } else { queue.fallback.as_ref() };
-        let initiation = Initiation::GroupFallback;
-        let contact = fallback
-            .and_then(|to| self.setup.search.contact_of(cx, initiation, name, uri_of(to), reason));
-        self.divert(cx, number, Vec::from_iter(contact), failure);
-    }
-
-    /// The position of the transferor's own call in this queue, if that waits on another node. On this node the
-    /// two calls are joined instead (`calls/join.rs`).
-    fn inherited_position(&self, name: &UserId) -> Option<InheritedPosition> {
-        self.setup.referred.as_ref()?;
-        let (queue, position) = self.setup.replaced.as_ref()?.waits_in.as_deref()?;
-        (**queue == *name.aor()).then_some(*position)
+        contacts
     }
 
     /// Whether the call may enter a slot. Only a transfer to the slot itself parks a call, and no redirection
@@ -193,12 +168,6 @@ impl Dialer<'_> {
     }
 }
 
-/// Whether a member is a number in another network.
-fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
-    let is_user = cx.env.config.registrar.as_ref().is_some_and(|own| own.users.knows(member));
-    !is_user && is_public_number(member.rsplit_once('@').map_or(member, |(name, _)| name))
-}
-
 impl Search {
     /// The contact to which the group or queue `by` sends the call; `None` if it has come from there.
     pub(super) fn contact_of(
@@ -220,6 +189,16 @@ impl Search {
         Some(Contact { diverted, ..Contact::new(initiation, uri.into(), trunk, Some(forwarder)) })
     }
 
+    fn fallback_of(
+        &self,
+        cx: &Cx<'_>,
+        by: &UserId,
+        to: Option<Arc<str>>,
+        reason: &str,
+    ) -> Option<Contact> {
+        self.contact_of(cx, Initiation::GroupFallback, by, uri_of(&to?), reason)
+    }
+
     fn member_of(&self, cx: &Cx<'_>, by: &UserId, to: &str, member: Member) -> Option<Contact> {
         let contact = self.contact_of(cx, Initiation::Member, by, uri_of(to), "unconditional")?;
         Some(Contact { member: Some(member), ..contact })
@@ -232,7 +211,9 @@ impl Search {
         // Voicemail behind the phones would answer for a member that is away.
         let first = plan.targets.first();
         let user = first.and_then(|hop| users::callee(cx, &self.invite, &plan, hop));
-        if user.is_some_and(|user| !is_outside(cx, user.aor())) {
+        if let (Some(user), Some(config)) = (user, &cx.env.config.registrar)
+            && !config.is_outside_number(user.aor())
+        {
             plan.targets.retain(|hop| hop.trunk.config.users);
         }
         match &mut self.redirections.gathered {

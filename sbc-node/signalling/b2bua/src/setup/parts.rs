@@ -3,8 +3,7 @@
 use super::signature::Signatures;
 use crate::call::{Diverted, PeerPath};
 use crate::charging_vector::ChargingVector;
-use crate::contract::Replaced;
-use crate::queues::ContextHeader;
+use crate::contract::{ContextHeader, Replaced};
 use crate::routing::TrunkConfig;
 use crate::sip::Message;
 

@@ -21,7 +21,7 @@ use crate::contract::{
     CallerDialog, Cdr, Destination, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim,
     PickupQuery, PickupStep, PickupTarget, ResolveId, ShardAddress,
 };
-use crate::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor, queue_plan};
+use crate::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor};
 use crate::ids::ShardHint;
 use crate::inbound::originator::Originator;
 use crate::inbound::refusal::cdr_without_call;
@@ -60,7 +60,7 @@ pub(super) fn query(
     let registrar = cx.users.registrar.as_ref()?;
     let policy = registrar.policy();
     let replaces = named(cx, &candidate.request.message).ok()?;
-    let has_slots = queue_plan(cx).is_some_and(|plan| plan.has_slots());
+    let has_slots = cx.env.config.registrar.as_ref().is_some_and(|config| config.has_park_slots());
     if replaces.is_none() && !policy.codes.has_pickup() && !has_slots {
         return None;
     }
@@ -97,7 +97,7 @@ pub(super) fn query(
 pub(crate) fn slot_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<UserId> {
     let registrar = cx.users.registrar.as_ref()?;
     let aor = registrar.user_at(by.scope(cx), &uri)?;
-    queue_plan(cx)?.is_slot(&aor).then(|| UserId::new(aor))
+    cx.is_park_slot(&aor).then(|| UserId::new(aor))
 }
 
 /// Whether the dialog in Replaces may be an early one with a phone that we have called, or that of a slot.

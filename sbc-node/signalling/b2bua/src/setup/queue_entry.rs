@@ -1,12 +1,12 @@
 //! The parts of a caller's stay in a queue that reach its agent: its headers, and the queue's name.
 
 use super::parts::Invite;
-use crate::contract::Billing;
+use crate::contract::{Billing, ContextHeader};
 use crate::dialog::Dialog;
-use crate::env::{Cx, queue_plan};
+use crate::env::Cx;
 use crate::message::identity;
-use crate::queues::ContextHeader;
 use crate::routing::{HeaderRule, Hop, TrunkConfig, is_listed, is_personal};
+use crate::service;
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef, escape_user, quote};
 use crate::user_id::UserId;
@@ -87,8 +87,9 @@ pub(super) fn show_queue(
         let name = escape_user(queue.name());
         dialog.remote = format!("<{scheme}:{name}@{}>", queue.domain()).into();
     }
-    let label = queue_plan(cx).and_then(|plan| plan.queue(&entry.queue)?.label.as_deref());
-    if let Some(from) = label.and_then(|label| labelled(label, &dialog.local)) {
+    if let Some((_, label)) = service::find(cx, |service| service.caller_label(cx, &entry.queue))
+        && let Some(from) = labelled(&label, &dialog.local)
+    {
         dialog.local = from.into();
     }
 }

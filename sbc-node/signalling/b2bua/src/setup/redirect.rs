@@ -485,7 +485,7 @@ impl Redirections {
 /// user that parks it, who could otherwise not dial the slot to take it back.
 fn parks(cx: &Cx<'_>, contact: &Contact, invite: &Message, plan: &Plan) -> bool {
     let is_slot = |hop| {
-        super::users::callee(cx, invite, plan, hop).is_some_and(|to| permission::is_slot(cx, &to))
+        super::users::callee(cx, invite, plan, hop).is_some_and(|to| cx.is_park_slot(to.aor()))
     };
     contact.initiation.is_transfer() && plan.fallback.is_none() && plan.targets.iter().all(is_slot)
 }

@@ -9,7 +9,7 @@ use super::held::held_call;
 use super::replaces::named_for_peer;
 use crate::call::{Leg, Phase, Setup};
 use crate::contract::{CallerDialog, DialogName, FoundCall, PickupQuery, PickupTarget};
-use crate::env::{Cx, queue_plan};
+use crate::env::Cx;
 use crate::message::identity;
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, NameAddr};
@@ -76,13 +76,13 @@ pub(crate) fn parked_in<'c>(
         PickupTarget::Any | PickupTarget::Appearance(_) => false,
     };
     let is_visible = query.domain.as_deref().is_none_or(|domain| domain == slot.domain());
-    (is_named && is_visible && queue_plan(cx)?.is_slot(slot.aor())).then_some(slot)
+    (is_named && is_visible && cx.is_park_slot(slot.aor())).then_some(slot)
 }
 
 /// The slot that a query names by its number.
 pub(crate) fn wanted_slot<'q>(cx: &Cx<'_>, query: &'q PickupQuery) -> Option<&'q UserId> {
     let PickupTarget::User(wanted) = &query.target else { return None };
-    queue_plan(cx)?.is_slot(wanted.aor()).then_some(wanted)
+    cx.is_park_slot(wanted.aor()).then_some(wanted)
 }
 
 /// Whether a query is for a slot, and its picker has this call on hold. Phones send the hold and the next
@@ -128,7 +128,7 @@ pub(crate) fn ringing_fork<'c>(
         let is_visible = query.domain.as_deref().is_none_or(|domain| domain == user.domain());
         let is_named = match &query.target {
             PickupTarget::Any => {
-                !is_own_call && config.queues.share_pickup_group(picker, config.main_address(user))
+                !is_own_call && config.share_pickup_group(picker, config.main_address(user))
             }
             PickupTarget::User(wanted) => {
                 let is_group = call.ring_group() == Some(wanted);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{AgentOrder, Queue, Tier};
 use sbc_queues::{AgentState, Pause};
 
 use super::centre::*;
 use super::hoster::*;
-use crate::queues::{AgentOrder, Queue, Tier};
 use crate::registrar::UserSettings;
 
 const UNREACHABLE: AgentState = AgentState::Paused(Pause::Unreachable);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{Acceptance, CallbackKey, LeaveKey, Queue, QueueOutcome, WithoutAgents};
+
 use super::basic::{SDP_A, sdp};
 use super::centre::*;
 use super::hoster::*;
@@ -9,7 +11,6 @@ use super::world::*;
 use crate::contract::{Cdr, Command, EndCause, EndedBy, Input, MediaReport, ShardCore};
 use crate::guard::Zone;
 use crate::media::{Digit, Side};
-use crate::queues::{Acceptance, CallbackKey, LeaveKey, Queue, QueueOutcome, WithoutAgents};
 use crate::routing::RouteTarget;
 use crate::sip::{HeaderName, Message, Method};
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sbc_queue_types::{Address, Queue, QueueOutcome, QueuePlan, RingGroup};
 use sbc_queues::{AgentState, Dispatcher, Input as QueueInput, Output};
 
 use super::basic::{SDP_A, SDP_B, sdp};
@@ -16,7 +17,6 @@ use crate::contract::{
     MediaReport, ShardCore,
 };
 use crate::media::{Digit, Play, Side};
-use crate::queues::{Address, Queue, QueueOutcome, QueuePlan, RingGroup};
 use crate::sip::{HeaderName, Message, Method};
 
 pub(super) struct Centre {

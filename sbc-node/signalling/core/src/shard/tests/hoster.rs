@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_queue_types::{
+    Address, Queue, QueueCommand, QueueOutcome, QueuePlan, RingGroup, RingOrder,
+};
+
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::users;
 use super::world::*;
@@ -12,7 +16,6 @@ use crate::contract::{ComponentCommand, Config, Control, Dial, Input, ShardCore}
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::fixtures;
 use crate::media::Side;
-use crate::queues::{Address, Queue, QueueCommand, QueueOutcome, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::{User, UserSettings, Users};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, Transfers, UserMatch};
 use crate::sip::{HeaderName, Message};

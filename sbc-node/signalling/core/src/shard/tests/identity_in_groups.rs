@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_queue_types::{RingGroup, RingOrder};
+
 use super::basic::*;
 use super::centre::{Centre, Services, addresses};
 use super::hoster::*;
@@ -13,7 +15,6 @@ use super::signatures::{Readable, identities, signature_in, signing, token, toke
 use super::world::*;
 use crate::contract::{AdoptMode, CdrIdentity, Input};
 use crate::passport::{Signature, read_all};
-use crate::queues::{RingGroup, RingOrder};
 use crate::sip::{HeaderName, Message, Method};
 use crate::stir::{AttestationPolicy, Customer, Signer, Statement, Traced};
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sbc_queue_types::Queue;
+
 use super::basic::{SDP_A, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
-use crate::queues::Queue;
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::{HeaderName, Message, Method};
 

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_queue_types::{Queue, RingGroup, RingOrder};
+
 use super::basic::{SDP_A, b_request, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::contract::{Control, ShardCore};
 use crate::media::Side;
-use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::routing::Transfers;
 use crate::sip::Message;

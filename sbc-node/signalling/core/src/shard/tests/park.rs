@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{Queue, QueueOutcome};
+
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::guard::OverLimit;
-use crate::queues::{Queue, QueueOutcome};
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::Message;
 

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{
+    AgentOrder, CallRef, CallReport, PriorityRule, Queue, QueueOutcome, WaitingCaller,
+};
 use sbc_queues::{AgentState, Pause};
 
 use super::basic::{SDP_B, sdp};
@@ -12,9 +15,6 @@ use crate::contract::{
     AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input, ShardCore,
 };
 use crate::media::{MediaId, Side};
-use crate::queues::{
-    AgentOrder, CallRef, CallReport, PriorityRule, Queue, QueueOutcome, WaitingCaller,
-};
 use crate::routing::Schedule;
 use crate::sip::HeaderName;
 

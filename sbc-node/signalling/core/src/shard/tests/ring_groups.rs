@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{RingGroup, RingOrder};
+
 use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::consult::ServiceQuery;
 use crate::contract::{Command, GroupChange, HandOverRound, Input, ShardCore};
-use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::sip::HeaderName;
 

@@ -1,5 +1,7 @@
 //! A number that a screening rule has replaced or withheld stays hidden for as long as its leg is up.
 
+use sbc_queue_types::Queue;
+
 use super::basic::*;
 use super::centre::{Centre, Services};
 use super::hoster::*;
@@ -7,7 +9,6 @@ use super::screening::rule;
 use super::world::*;
 use crate::contract::{AdoptMode, Control, Input, ReplicatedCall, ShardCore};
 use crate::media::Side;
-use crate::queues::Queue;
 use crate::routing::ScreenAction::{self, Replace, Withhold};
 use crate::routing::{ScreenConditions, Transfers};
 use crate::sip::{HeaderName, Message};

@@ -3,13 +3,14 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use sbc_queue_types::{Queue, RingGroup, RingOrder};
+
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::centre::{Centre, Services, addresses};
 use super::hoster::*;
 use super::world::*;
 use crate::contract::{AdoptMode, Input, ShardCore};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
-use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::value::{CallInfo, FromValue};

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{Queue, RingGroup, RingOrder};
+
 use super::centre::{Centre, Services, addresses};
 use super::hoster::{A100, A101, A102, B100, B101, Hoster, Phone, received};
 use super::receipts::gateway_settings;
@@ -10,7 +12,6 @@ use super::world::*;
 use crate::consult::Payer;
 use crate::contract::{SmscTarget, TEXT_SENDER_HEADER, TextSender};
 use crate::guard::OverLimit;
-use crate::queues::{Queue, RingGroup, RingOrder};
 use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::user_id::UserId;
 

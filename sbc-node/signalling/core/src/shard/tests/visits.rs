@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sbc_queue_types::{Acceptance, Queue, QueueOutcome, RingGroup, RingOrder};
 use sbc_queues::AgentState;
 
 use super::basic::{SDP_B, sdp};
@@ -11,7 +12,6 @@ use super::prepaid::{pending_ends, readopt};
 use super::world::*;
 use crate::contract::{Input, MediaReport, ShardCore};
 use crate::media::{Digit, MediaId, Side};
-use crate::queues::{Acceptance, Queue, QueueOutcome, RingGroup, RingOrder};
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message};
 

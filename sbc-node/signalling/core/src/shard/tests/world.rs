@@ -330,7 +330,7 @@ impl World {
                 Output::Event(Event::Connected { .. }) => {}
                 Output::Event(Event::Watched(report)) => match *report {
                     WatchReport::Queued(call, report) => {
-                        let reports = vec![(crate::queues::CallRef(call.0), report)];
+                        let reports = vec![(sbc_queue_types::CallRef(call.0), report)];
                         self.for_queues.push(sbc_queues::Input::Calls(reports));
                     }
                     WatchReport::Agents(report) => {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use sbc_queue_types::QueuePlan;
+
 use super::super::basic::{SDP_A, sdp};
 use super::super::hoster::*;
 use super::super::world::Who;
-use crate::queues::QueuePlan;
 use crate::registrar::{User, Users};
 use crate::routing::Transfers;
 use crate::sip::Message;

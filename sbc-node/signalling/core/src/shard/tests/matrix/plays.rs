@@ -1,5 +1,7 @@
 //! The situation of each way. `Stage::arm` marks the moment before the owner acts.
 
+use sbc_queue_types::{CallbackCommand, QueueCommand};
+
 use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
 use super::super::centre::address;
 use super::super::hoster::*;
@@ -9,7 +11,6 @@ use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, ComponentCommand, Control, Dial, RETURN_PATH_HEADER, ShardCore};
 use crate::media::Side;
-use crate::queues::{CallbackCommand, QueueCommand};
 use crate::registrar::UserSettings;
 use crate::routing::Assignment;
 use crate::sip::Message;

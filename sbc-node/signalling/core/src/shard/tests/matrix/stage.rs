@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sbc_queue_types::{Queue, QueuePlan, RingGroup, RingOrder};
+
 use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
 use super::super::centre::{Centre, Services, address};
 use super::super::hoster::*;
@@ -17,7 +19,6 @@ use crate::contract::{
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::media::{AudioCodec, Latch, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId};
-use crate::queues::{Queue, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::Users;
 use crate::routing::{
     CallLimits, Caller, CallerLimit, CallsBy, Claims, Permit, RouteConfig, RouteMatch, RouteTarget,
