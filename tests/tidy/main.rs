@@ -175,11 +175,8 @@ const WITH_CYCLES: &[&str] = &[
     "sbc-config",
     "sbc-files",
     "sbc-import",
-    "sbc-presence",
-    "sbc-proxy",
     "sbc-record",
     "sbc-recordings",
-    "sbc-transaction",
     "sbcctl",
 ];
 

@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::resource::{Composed, Subject, fingerprint};
+use super::composed::{Composed, fingerprint};
+use super::resource::Subject;
 use super::view::View;
 use super::watchers::{EndReason, Watcher};
 use super::{Due, Package, Presence, PresenceReply};

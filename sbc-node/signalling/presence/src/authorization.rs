@@ -11,8 +11,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 
+use super::composed::{Composed, Withheld, fingerprint};
 use super::pidf::{self, Document, UserStatus};
-use super::resource::{Composed, fingerprint};
 use super::rules::{Handling, Identity, NAMELESS, Permissions, Rules};
 use super::watchers::Watcher;
 use super::{Package, PersonalLists, Presence};
@@ -40,13 +40,6 @@ pub(super) struct Rulebook {
     /// `None` until the node has read the documents.
     rules: Option<HashMap<Arc<str>, Arc<Rules>>>,
     users: Arc<Users>,
-}
-
-/// The reason why a watcher gets no document.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Withheld {
-    Pending,
-    Rejected,
 }
 
 /// The restricted forms of one document that watchers have needed, so that each is written once.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::dialog_info::UserCall;
 use super::{Package, Presence, Value};
 
 /// Calls of one user that BLF shows; further ones are ignored.
@@ -12,6 +11,60 @@ const CALLS_MAX: usize = 32;
 const GRACE: Duration = Duration::from_secs(2);
 /// Rows about calls expire after this time, in case no node deletes them.
 const ROW_TTL: Duration = Duration::from_secs(24 * 3_600);
+
+/// The dialog state of a user's call (RFC 4235 §3.7.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum CallPhase {
+    /// The user has dialled, and nothing rings yet.
+    Trying,
+    /// It rings, here or at the far end.
+    Early,
+    Confirmed,
+}
+
+impl CallPhase {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            CallPhase::Trying => "trying",
+            CallPhase::Early => "early",
+            CallPhase::Confirmed => "confirmed",
+        }
+    }
+}
+
+/// One call of a user, with the dialog as the user's phone sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct UserCall {
+    /// Identifies the call and the user's side of it, on every node.
+    pub id: Box<str>,
+    pub phase: CallPhase,
+    /// The user made the call.
+    pub initiator: bool,
+    /// The dialog, so that a colleague can pick up the call with Replaces (RFC 3891).
+    pub call_id: Box<str>,
+    /// The tag of the user's phone, and ours.
+    pub local_tag: Box<str>,
+    pub remote_tag: Box<str>,
+    /// Display name and URI of the other party; empty if it withholds them.
+    pub party_name: Box<str>,
+    pub party: Box<str>,
+}
+
+impl UserCall {
+    /// RFC 4235 has no state for do not disturb. Phones show a user with a confirmed dialog as busy.
+    pub(super) fn do_not_disturb() -> UserCall {
+        UserCall {
+            id: "do-not-disturb".into(),
+            phase: CallPhase::Confirmed,
+            initiator: false,
+            call_id: "".into(),
+            local_tag: "".into(),
+            remote_tag: "".into(),
+            party_name: "".into(),
+            party: "".into(),
+        }
+    }
+}
 
 /// The calls of one user.
 #[derive(Debug, Default)]

@@ -15,6 +15,9 @@ use crate::registrar::{LocatedContact, Reach};
 use crate::sip::Message;
 use crate::transaction::UDP_LIMIT;
 
+/// The first NOTIFY leaves this long after the answer to SUBSCRIBE, which another shard sends: some
+/// phones ignore a NOTIFY that comes before it.
+pub(super) const FIRST_NOTIFY_DELAY: Duration = Duration::from_millis(10);
 /// The time for the response to a request in IP fragments. It covers four transmissions.
 pub const FRAGMENTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The bytes of watchers or contacts that leave room in a datagram for the headers and the rest of the document.

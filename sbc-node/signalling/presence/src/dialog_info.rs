@@ -3,65 +3,13 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::resource::{Composed, Subject, fingerprint};
+use super::calls::UserCall;
+use super::composed::{Composed, fingerprint};
+use super::resource::Subject;
 use super::view::View;
 use super::{Presence, xml};
 
 pub(super) const TYPE: &str = "application/dialog-info+xml";
-
-/// The dialog state of a user's call (RFC 4235 §3.7.1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum CallPhase {
-    /// The user has dialled, and nothing rings yet.
-    Trying,
-    /// It rings, here or at the far end.
-    Early,
-    Confirmed,
-}
-
-impl CallPhase {
-    fn as_str(self) -> &'static str {
-        match self {
-            CallPhase::Trying => "trying",
-            CallPhase::Early => "early",
-            CallPhase::Confirmed => "confirmed",
-        }
-    }
-}
-
-/// One call of a user, with the dialog as the user's phone sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct UserCall {
-    /// Identifies the call and the user's side of it, on every node.
-    pub id: Box<str>,
-    pub phase: CallPhase,
-    /// The user made the call.
-    pub initiator: bool,
-    /// The dialog, so that a colleague can pick up the call with Replaces (RFC 3891).
-    pub call_id: Box<str>,
-    /// The tag of the user's phone, and ours.
-    pub local_tag: Box<str>,
-    pub remote_tag: Box<str>,
-    /// Display name and URI of the other party; empty if it withholds them.
-    pub party_name: Box<str>,
-    pub party: Box<str>,
-}
-
-impl UserCall {
-    /// RFC 4235 has no state for do not disturb. Phones show a user with a confirmed dialog as busy.
-    pub(super) fn do_not_disturb() -> UserCall {
-        UserCall {
-            id: "do-not-disturb".into(),
-            phase: CallPhase::Confirmed,
-            initiator: false,
-            call_id: "".into(),
-            local_tag: "".into(),
-            remote_tag: "".into(),
-            party_name: "".into(),
-            party: "".into(),
-        }
-    }
-}
 
 /// The BLF document for a watcher: the user's current calls, and as `terminated` the calls that were in the
 /// watcher's last NOTIFY and have ended since.
@@ -153,6 +101,7 @@ fn push_party(out: &mut String, side: &str, display: &str, uri: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CallPhase;
     use crate::ids::HintKey;
     use crate::view::Outside;
 

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use roxmltree::Node;
 
-use super::resource::{Composed, NotifiedState, Subject, fingerprint};
+use super::composed::{Composed, NotifiedState, fingerprint};
+use super::resource::Subject;
 use super::watchers::Reachability;
 use super::{Package, Presence, PresenceReply, xml};
 use crate::net::Flow;

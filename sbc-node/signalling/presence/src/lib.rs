@@ -19,7 +19,8 @@
 //! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
 //! | `revocation.rs` | their end after a new password, a lock or a removal |
 //! | `view.rs` | the names and addresses that a watcher may see |
-//! | `resource.rs` | the state of one user, and the documents about it |
+//! | `resource.rs` | the state of one user |
+//! | `composed.rs`, `user_documents.rs` | the common form of documents; those for presence and MWI |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
 //! | `appearances.rs` | the appearance states and seizures of shared lines |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
@@ -35,6 +36,7 @@
 mod appearances;
 mod authorization;
 mod calls;
+mod composed;
 mod delivery;
 mod dialog_info;
 mod feature_keys;
@@ -57,6 +59,7 @@ pub mod rules;
 mod stats;
 mod subscription;
 mod takeover;
+mod user_documents;
 mod view;
 mod watcher_info;
 mod watchers;
@@ -77,11 +80,10 @@ use hashbrown::HashMap;
 
 pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
 pub use authorization::RuleChanges;
+pub use calls::{CallPhase, UserCall};
 pub use delivery::{FRAGMENTS_TIMEOUT, NotifyResult};
-pub use dialog_info::{CallPhase, UserCall};
 pub use feature_keys::KeyChange;
 pub use inbox::{Delivery, Envelope};
-pub use list::Member;
 pub use mwi::Mwi;
 pub use notifier::{Notify, WatcherKey};
 pub use package::{Audience, Package};
@@ -90,9 +92,9 @@ pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
 pub use reginfo::ContactEnd;
 pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
+pub use resource::Member;
 pub use roaming::Whereabouts;
 pub use stats::Stats;
-pub use subscription::bad_event;
 
 use crate::ids::HintKey;
 use crate::lines::{Appearance, LineName, LineReport};
@@ -153,6 +155,11 @@ impl PresenceReply {
         self.headers.push((name, value.to_string()));
         self
     }
+}
+
+/// The refusal of an event package that the SBC does not serve (RFC 6665 §4.2.1.1).
+pub fn bad_event() -> PresenceReply {
+    PresenceReply::new(489, "").with(HeaderName::AllowEvents, Package::allow_events())
 }
 
 /// Work that the owner of the state machine has to carry out.

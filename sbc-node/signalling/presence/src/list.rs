@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::authorization::{Excerpts, Withheld};
-use super::resource::{Composed, NotifiedState, Resource, Subject, fingerprint};
-use super::subscription::FIRST;
+use super::authorization::Excerpts;
+use super::composed::{Composed, NotifiedState, Withheld, fingerprint};
+use super::delivery::FIRST_NOTIFY_DELAY;
+use super::resource::{Follower, Member, Resource, Subject};
 use super::view::View;
 use super::watchers::{EndReason, Watcher};
 use super::{Due, Lists, Package, Presence, PresenceUpdate, uri_of, xml};
@@ -34,28 +35,6 @@ pub(super) const STREAM_DOCUMENTS_MAX: usize = 24_000;
 /// The document that a watcher gets about a member.
 type MemberState = Result<Bytes, Withheld>;
 const PENDING: MemberState = Err(Withheld::Pending);
-
-/// A list that wants the documents about a user.
-#[derive(Debug)]
-pub(super) struct Follower {
-    shard: u32,
-    list: Arc<str>,
-    /// The name of the user in the list, which may be an alias.
-    member: Arc<str>,
-    package: Package,
-    version: u32,
-    pub(super) until: Instant,
-}
-
-/// One member of a list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    name: Arc<str>,
-    package: Package,
-    /// Empty until the shard of the member has answered.
-    document: Bytes,
-    excerpts: Excerpts,
-}
 
 impl Resource {
     pub(super) fn is_list(&self) -> bool {
@@ -218,7 +197,7 @@ impl Presence {
         let aor = watcher.aor.clone();
         let package = watcher.package;
         self.begin_list(now, &aor, package);
-        self.pause(index, now + FIRST);
+        self.pause(index, now + FIRST_NOTIFY_DELAY);
     }
 
     fn ask_members(&mut self, aor: &Arc<str>, package: Package) {

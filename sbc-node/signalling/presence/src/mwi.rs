@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use super::delivery::retry_delay;
-use super::resource::{Composed, Subject};
 use super::watchers::Reachability;
 use super::{Due, Package, Presence, Value, uri_of};
 use crate::net::Flow;
@@ -76,10 +75,6 @@ impl Mwi {
         // Some mailboxes send no counts.
         Some(Mwi { new: if any { counts.new.max(1) } else { 0 }, ..counts })
     }
-}
-
-pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
-    Composed::whole(TYPE, subject.resource.mailbox.waiting.write(&subject.view.name))
 }
 
 impl Presence {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::authorization::Withheld;
+use super::composed::{Composed, Withheld};
 use super::delivery::{NotifyResult, RETRIES_MAX, retry_delay};
-use super::resource::{Composed, Subject};
+use super::resource::Subject;
 use super::view::View;
 use super::watchers::{EndReason, Reachability, Underway, Watcher};
 use super::{Alarm, Due, Presence, WatcherRoute};

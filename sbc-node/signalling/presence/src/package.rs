@@ -3,8 +3,12 @@
 //! A new package is a variant, a row of [`Package::properties`], a number in `user.proto`, and a file
 //! that writes its document.
 
-use super::resource::{Composed, Subject};
-use super::{Presence, appearances, dialog_info, feature_keys, mwi, pidf, reginfo, watcher_info};
+use super::composed::Composed;
+use super::resource::Subject;
+use super::{
+    Presence, appearances, dialog_info, feature_keys, mwi, pidf, reginfo, user_documents,
+    watcher_info,
+};
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -89,7 +93,7 @@ impl Package {
                 shows_calls: true,
                 // RFC 3856 §6.10 asks for 5 s, which nobody wants to wait.
                 pace_ms: 1_000,
-                write: pidf::document,
+                write: user_documents::presence,
             },
             Package::Summary => Properties {
                 event: "message-summary",
@@ -98,7 +102,7 @@ impl Package {
                 is_for_lists: false,
                 shows_calls: false,
                 pace_ms: 0,
-                write: mwi::document,
+                write: user_documents::message_summary,
             },
             Package::FeatureKeys => Properties {
                 event: "as-feature-event",

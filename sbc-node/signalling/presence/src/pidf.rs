@@ -4,8 +4,7 @@
 //! A published document is parsed into [`Document`] and written again, so no text of a device
 //! reaches a watcher unparsed.
 
-use super::resource::{Composed, Subject};
-use super::{CallPhase, Presence, uri_of, xml};
+use super::{uri_of, xml};
 use crate::registrar::without_push_params;
 
 pub(super) const TYPE: &str = "application/pidf+xml";
@@ -114,28 +113,11 @@ impl Document {
         }
         Some(document)
     }
-}
 
-impl Document {
     /// The document as a watcher gets it if no other device publishes.
     pub fn write(&self, aor: &str) -> String {
         write(aor, UserStatus { registered: true, ..UserStatus::default() }, &[self])
     }
-}
-
-pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
-    let Subject { resource, view, .. } = subject;
-    let user_status = UserStatus {
-        registered: resource.registered,
-        on_the_phone: resource.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed),
-        do_not_disturb: resource.do_not_disturb,
-    };
-    let active = resource.publications.iter().filter(|p| !p.is_suspended);
-    let mut shown: Vec<Document> = active.map(|p| p.document.clone()).collect();
-    for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
-        tuple.contact = view.address(&tuple.contact).into();
-    }
-    Composed::whole(TYPE, write(&view.name, user_status, &shown.iter().collect::<Vec<_>>()))
 }
 
 /// The state of a user as the SBC itself observes it.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::pidf::{self, Document};
-use super::subscription::bad_event;
-use super::{Ask, HeldDocument, Package, Presence, PresenceReply, Value, expires};
+use super::{Ask, HeldDocument, Package, Presence, PresenceReply, Value, bad_event, expires};
 use crate::registrar::PasswordId;
 use crate::sip::value::{ContentType, FromValue};
 use crate::sip::{HeaderName, Message};

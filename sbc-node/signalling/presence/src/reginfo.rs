@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::composed::{Composed, fingerprint};
 use super::delivery::DATAGRAM_ELEMENTS_MAX;
-use super::resource::{Composed, Subject, fingerprint};
+use super::resource::Subject;
 use super::watchers::Watcher;
 use super::{Package, Presence, xml};
 use crate::registrar::{Contact, contact_key, without_push_params};

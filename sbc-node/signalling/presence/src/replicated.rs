@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::dialog_info::UserCall;
+use super::calls::UserCall;
 use super::inbox::Envelope;
 use super::mwi::Mwi;
 use super::pidf::Document;

@@ -1,16 +1,15 @@
-//! The state of one user, and the form of the documents about it.
+//! The state of one user or list, from which the event packages write their documents.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::authorization::Withheld;
+use super::authorization::Excerpts;
 use super::calls::Calls;
+use super::composed::NotifiedState;
 use super::inbox::Inbox;
-use super::list::{Follower, Member};
 use super::mwi::Mailbox;
 use super::publication::Publication;
 use super::view::View;
@@ -38,44 +37,26 @@ pub(super) struct Resource {
     pub(super) members: Vec<Member>,
 }
 
-/// The parts of a document that a watcher was notified of, each by its name and a fingerprint of
-/// its content.
-pub(super) type NotifiedState = Box<[(Arc<str>, u64)]>;
-
-/// A document for a watcher, and the state that it conveys.
-pub(super) struct Composed {
-    pub(super) content_type: Box<str>,
-    pub(super) body: Bytes,
-    /// Shared lines have their state in this header.
-    pub(super) call_info: Option<String>,
-    pub(super) notified: NotifiedState,
-    /// A part of the state is left for the next NOTIFY.
-    pub(super) has_more: bool,
-    /// The user's rules leave the watcher without a document.
-    pub(super) withheld: Option<Withheld>,
+/// A list that wants the documents about a user.
+#[derive(Debug)]
+pub(super) struct Follower {
+    pub(super) shard: u32,
+    pub(super) list: Arc<str>,
+    /// The name of the user in the list, which may be an alias.
+    pub(super) member: Arc<str>,
+    pub(super) package: Package,
+    pub(super) version: u32,
+    pub(super) until: Instant,
 }
 
-impl Composed {
-    pub(super) fn new(
-        media_type: &str,
-        body: impl Into<Bytes>,
-        notified: NotifiedState,
-    ) -> Composed {
-        Composed {
-            content_type: media_type.into(),
-            body: body.into(),
-            call_info: None,
-            notified,
-            has_more: false,
-            withheld: None,
-        }
-    }
-
-    /// A document that has no parts: any change of its text is reported.
-    pub(super) fn whole(media_type: &str, body: String) -> Composed {
-        let notified = [(Arc::default(), fingerprint(&body))].into();
-        Composed::new(media_type, body, notified)
-    }
+/// One member of a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub(super) name: Arc<str>,
+    pub(super) package: Package,
+    /// Empty until the shard of the member has answered.
+    pub(super) document: Bytes,
+    pub(super) excerpts: Excerpts,
 }
 
 /// The user that a document is about, and its reader.
@@ -104,12 +85,6 @@ impl Resource {
             && self.watchers.is_empty()
             && self.followers.is_empty()
     }
-}
-
-pub(super) fn fingerprint(of: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    of.hash(&mut hasher);
-    hasher.finish()
 }
 
 impl Presence {

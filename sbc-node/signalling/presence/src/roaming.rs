@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::subscription::FIRST;
+use super::delivery::FIRST_NOTIFY_DELAY;
 use super::watchers::{Reachability, Watcher};
 use super::{Due, Presence, PresenceUpdate, WatcherRoute};
 use crate::registrar::{Arrival, Phone};
@@ -137,7 +137,7 @@ impl Presence {
             if !watcher.here {
                 self.take_over(now, index);
             }
-            self.pause(index, now + FIRST);
+            self.pause(index, now + FIRST_NOTIFY_DELAY);
         }
     }
 

@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::appearances::seized_index;
+use super::delivery::FIRST_NOTIFY_DELAY;
 use super::packed_dialog::PackedDialog;
 use super::watchers::{EndReason, Reachability, Watcher};
 use super::{
-    Alarm, Ask, HeldWatcher, Package, Presence, PresenceReply, Value, WatcherRoute, expires,
+    Alarm, Ask, HeldWatcher, Package, Presence, PresenceReply, Value, WatcherRoute, bad_event,
+    expires,
 };
 use crate::dialog::{Dialog, take_remote_seq};
 use crate::net::Flow;
@@ -20,9 +22,6 @@ use crate::registrar::is_natted;
 use crate::sip::{HeaderName, Message};
 use crate::user_id::UserId;
 
-/// The first NOTIFY leaves this long after the answer to SUBSCRIBE, which another shard sends: some
-/// phones ignore a NOTIFY that comes before it.
-pub(super) const FIRST: Duration = Duration::from_millis(10);
 /// The Retry-After for a refused phone in seconds, and its spread between phones.
 const RETRY_S: u64 = 5;
 const RETRY_SPREAD_S: u64 = 55;
@@ -151,7 +150,7 @@ impl Presence {
             self.expire_at(index, now + Duration::from_secs(seconds.into()));
             self.store_watcher(now, index);
         }
-        self.pause(index, now + FIRST);
+        self.pause(index, now + FIRST_NOTIFY_DELAY);
         PresenceReply::new(200, "").with(HeaderName::Expires, seconds)
     }
 
@@ -301,11 +300,6 @@ fn route_of(message: &Message, flow: Flow) -> WatcherRoute {
     let via = message.via().ok();
     let natted = via.zip(contact).is_none_or(|(via, contact)| is_natted(&flow, &via, &contact));
     WatcherRoute { flow, natted }
-}
-
-/// The refusal of an event package that the SBC does not serve (RFC 6665 §4.2.1.1).
-pub fn bad_event() -> PresenceReply {
-    PresenceReply::new(489, "").with(HeaderName::AllowEvents, Package::allow_events())
 }
 
 /// Checks that the subscriber accepts the media type of our documents.

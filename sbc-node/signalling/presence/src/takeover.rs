@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::subscription::FIRST;
+use super::delivery::FIRST_NOTIFY_DELAY;
 use super::watchers::{EndReason, Reachability, Watcher};
 use super::{HeldWatcher, Presence, Value};
 
@@ -86,7 +86,7 @@ impl Presence {
         if let Some(watcher) = self.watchers.get_mut(index) {
             watcher.stored_until_ms = held.until_ms;
         }
-        self.pause(index, now + FIRST);
+        self.pause(index, now + FIRST_NOTIFY_DELAY);
     }
 
     /// The row of a subscription was not written. Its next refresh or NOTIFY repeats the write.

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::composed::{Composed, fingerprint};
 use super::delivery::DATAGRAM_ELEMENTS_MAX;
 use super::list::{DATAGRAM_DOCUMENTS_MAX, STREAM_DOCUMENTS_MAX};
-use super::resource::{Composed, Resource, Subject, fingerprint};
+use super::resource::{Resource, Subject};
 use super::rules::{Handling, Identity};
 use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 

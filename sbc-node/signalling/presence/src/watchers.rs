@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use slab::Slab;
 
+use super::composed::{NotifiedState, fingerprint};
 use super::packed_dialog::PackedDialog;
-use super::resource::{NotifiedState, fingerprint};
 use super::{Package, WatcherRoute};
 use crate::registrar::PasswordId;
 use crate::timer::TimerKey;

@@ -6,7 +6,6 @@
 use data_encoding::BASE64URL_NOPAD;
 
 use super::directory::Directory;
-use super::forward::without_headers;
 use super::token::concerns;
 use crate::sip::value::FromValue;
 use crate::sip::{Edit, HeaderName, Message, NameAddr, UriRef};
@@ -79,4 +78,10 @@ fn replace_uris(
     for (old, new) in &values {
         edit.append(HeaderName::Contact, new.as_deref().unwrap_or(old));
     }
+}
+
+/// A Request-URI has no headers (RFC 3261 §19.1.1).
+pub(super) fn without_headers<'a>(uri: &UriRef<'a>) -> &'a str {
+    let text = uri.as_str();
+    text.strip_suffix(uri.headers_str()).and_then(|rest| rest.strip_suffix('?')).unwrap_or(text)
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::contacts;
+use super::contacts::{self, without_headers};
 use super::directory::{Directory, Socket};
 use super::next_hop::{is_bound_to_flow, is_usual_port};
 use super::request::{MAX_BREADTH, Request, is_new};
@@ -149,12 +149,6 @@ fn address(
         }
         None => edit.request_uri(target),
     };
-}
-
-/// A Request-URI has no headers (RFC 3261 §19.1.1).
-pub(super) fn without_headers<'a>(uri: &UriRef<'a>) -> &'a str {
-    let text = uri.as_str();
-    text.strip_suffix(uri.headers_str()).and_then(|rest| rest.strip_suffix('?')).unwrap_or(text)
 }
 
 /// The Request-URI with the number and the domain of a target, and without a `maddr` that could lead on;

@@ -25,11 +25,13 @@
 //! | `request.rs`, `route_set.rs` | the checks of a request, its Route and its route |
 //! | `next_hop.rs` | the only source of the addresses that requests go to |
 //! | `contacts.rs`, `pings.rs` | phones of a registrar without Path, and NAT pings |
-//! | `records.rs` | CDRs |
+//! | `refuse.rs` | the refusal of a request |
+//! | `records.rs`, `answered_calls.rs` | CDRs |
 //! | `front.rs` | the requests of a fleet's cells |
 //! | `cx.rs`, `directory.rs`, `recent.rs`, `moved.rs` | the state that all requests share |
 //! | `token.rs` | branches and tokens |
 
+mod answered_calls;
 mod contacts;
 mod context;
 mod cx;
@@ -45,6 +47,7 @@ mod passwords;
 mod pings;
 mod recent;
 mod records;
+mod refuse;
 mod request;
 mod response;
 mod route_set;
@@ -65,6 +68,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
+use answered_calls::AnsweredCalls;
 use context::Context;
 use cx::{Cx, Outbox, Ticket};
 use directory::Directory;
@@ -73,7 +77,6 @@ use inherited::{InheritedCalls, OwnRequest};
 use moved::MovedParties;
 use pings::Pings;
 use recent::Recent;
-use records::AnsweredCalls;
 use token::concerns;
 
 pub use cx::{RefusalReport, ShardView};
@@ -235,7 +238,7 @@ impl Proxy {
             contexts.inherited.timer(&mut cx, ticket);
         }
         records::expire(&mut cx);
-        pings::send_due(&mut cx);
+        cx.pings.send_due(cx.now, cx.directory, cx.txn);
         contexts.settle(&mut cx);
     }
 

@@ -12,11 +12,12 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use rand::Rng;
 
-use super::cx::Cx;
+use super::directory::Directory;
 use super::token::{VIA_PARAM, concerns};
 use crate::ids::{Branch, ShardHint};
 use crate::net::{Destination, Flow, Target};
 use crate::sip::Message;
+use crate::transaction::TransactionLayer;
 
 /// The most flows of one shard. Further ones get no pings.
 const FLOWS_MAX: usize = 1 << 18;
@@ -118,34 +119,38 @@ impl Pings {
         }
         None
     }
-}
 
-/// Sends the pings that are due.
-pub(super) fn send_due(cx: &mut Cx<'_>) {
-    while let Some(PingTarget { flow, hint, tag }) = cx.pings.pop(cx.now) {
-        let directory = cx.directory;
-        let Some(socket) = directory.socket_of(&flow).filter(|it| directory.is_here(it)) else {
-            continue;
-        };
-        let id = cx.txn.ids().rng().next_u64();
-        let branch = Branch::derived(hint, id).token();
-        let phone = flow.remote;
-        let ping = format!(
-            "OPTIONS sip:{phone} SIP/2.0\r\n\
-             Via: {}{};rport;{VIA_PARAM}={PING_MARK}\r\n\
-             Max-Forwards: 70\r\n\
-             From: <sip:ping@{}>;tag={tag:016x}\r\n\
-             To: <sip:{phone}>\r\n\
-             Call-ID: {id:016x}\r\n\
-             CSeq: 1 OPTIONS\r\n\
-             Content-Length: 0\r\n\r\n",
-            socket.via,
-            branch.as_str(),
-            socket.address,
-        );
-        let dest =
-            Destination::Target { interface: flow.interface, target: Target::of_flow(&flow) };
-        cx.txn.transmit(dest, Bytes::from(ping));
+    /// Sends the pings that are due.
+    pub(super) fn send_due<O: Copy>(
+        &mut self,
+        now: Instant,
+        directory: &Directory,
+        txn: &mut TransactionLayer<O>,
+    ) {
+        while let Some(PingTarget { flow, hint, tag }) = self.pop(now) {
+            let Some(socket) = directory.socket_of(&flow).filter(|it| directory.is_here(it)) else {
+                continue;
+            };
+            let id = txn.ids().rng().next_u64();
+            let branch = Branch::derived(hint, id).token();
+            let phone = flow.remote;
+            let ping = format!(
+                "OPTIONS sip:{phone} SIP/2.0\r\n\
+                 Via: {}{};rport;{VIA_PARAM}={PING_MARK}\r\n\
+                 Max-Forwards: 70\r\n\
+                 From: <sip:ping@{}>;tag={tag:016x}\r\n\
+                 To: <sip:{phone}>\r\n\
+                 Call-ID: {id:016x}\r\n\
+                 CSeq: 1 OPTIONS\r\n\
+                 Content-Length: 0\r\n\r\n",
+                socket.via,
+                branch.as_str(),
+                socket.address,
+            );
+            let dest =
+                Destination::Target { interface: flow.interface, target: Target::of_flow(&flow) };
+            txn.transmit(dest, Bytes::from(ping));
+        }
     }
 }
 

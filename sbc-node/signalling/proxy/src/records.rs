@@ -3,14 +3,13 @@
 //! The CDR of a failed call is written with its final response. That of an answered call waits in a table of its
 //! shard until the BYE has been answered. The table is not replicated, and forwarding never depends on it.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use hashbrown::HashMap;
 use rand::Rng;
 
+use super::answered_calls::AnsweredCalls;
 use super::cx::{Cx, Refusal};
 use crate::call_id::CallId;
 use crate::contract::{Billing, Cdr, CdrLeg, EndCause, EndedBy, Event, Output, Refused};
@@ -19,64 +18,11 @@ use crate::redact;
 use crate::routing::Trunk;
 use crate::sip::{HeaderName, Message, Method, reason_phrase};
 
-/// An answered call whose parties send no request for this long is taken to have ended without a BYE.
-const SILENCE_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// The most CDRs of one dialog. A call that spirals through the proxy has one for each pass.
 const PASSES_MAX: usize = 4;
 
 /// Requests of both parties may cross for this long (64 times T1) without showing that a call has gone on.
 const CROSSING_MS: u64 = 32_000;
-
-struct AnsweredCall {
-    /// Their `ended_ms` is the last time at which the call was known to be up.
-    cdrs: Vec<Cdr>,
-    expires: Instant,
-}
-
-/// Answered calls, by the fingerprint of their dialog.
-#[derive(Default)]
-struct CallTable {
-    calls: HashMap<u64, AnsweredCall>,
-    by_expiry: BTreeSet<(Instant, u64)>,
-}
-
-/// The calls whose CDRs are open, and those that may have outlasted their CDRs.
-#[derive(Default)]
-pub(super) struct AnsweredCalls {
-    open: CallTable,
-    /// The written CDRs of calls whose BYE the other party has not accepted.
-    unconfirmed: CallTable,
-}
-
-impl AnsweredCalls {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.open.deadline()
-    }
-}
-
-impl CallTable {
-    fn deadline(&self) -> Option<Instant> {
-        self.by_expiry.first().map(|(at, _)| *at)
-    }
-
-    fn insert(&mut self, now: Instant, dialog: u64, cdrs: Vec<Cdr>) {
-        let expires = now + SILENCE_MAX;
-        self.calls.insert(dialog, AnsweredCall { cdrs, expires });
-        self.by_expiry.insert((expires, dialog));
-    }
-
-    fn remove(&mut self, dialog: u64) -> Vec<Cdr> {
-        let Some(call) = self.calls.remove(&dialog) else { return Vec::new() };
-        self.by_expiry.remove(&(call.expires, dialog));
-        call.cdrs
-    }
-
-    /// Removes the call that has been silent longest.
-    fn remove_oldest(&mut self) -> Vec<Cdr> {
-        let Some((_, dialog)) = self.by_expiry.pop_first() else { return Vec::new() };
-        self.remove(dialog)
-    }
-}
 
 /// Begins the CDR of a request, if it is a new call at an interface that asks for CDRs.
 pub(super) fn begin(

@@ -6,23 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::invite_server::Timer;
-use super::layer::Due;
 use super::server::{Key, RequestKey, Server, ServerTimer};
-use super::{ClientId, ClientRequest, ServerId, TableFull, TransactionLayer};
+use super::timers::Due;
+use super::{AdoptedServer, ClientId, ClientRequest, ServerId, TableFull, TransactionLayer};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{Message, Method};
-
-/// The server transaction of a request that another node received.
-#[derive(Clone, Debug)]
-pub struct AdoptedServer {
-    /// The flow of the request. If its connection ended with the old node, `conn` is `None` and the
-    /// response uses a new one (RFC 3261 §18.2.2).
-    pub flow: Flow,
-    pub request: Message,
-    /// The last provisional response; empty if none was sent.
-    pub provisional: Bytes,
-}
 
 impl<O: Copy> TransactionLayer<O> {
     /// Carries on the server transaction of another node: repeated requests are absorbed and

@@ -8,9 +8,10 @@ use bytes::Bytes;
 
 use super::invite_client::{self as ict, InviteClient};
 use super::large::{UDP_LIMIT, is_sent_by, switch};
-use super::layer::{Due, Side, is_reliable, same_generation, seal_token};
 use super::non_invite_client::{self as nict, NonInviteClient};
-use super::timers::Timers;
+use super::send_token::{Side, same_generation, seal_token};
+use super::timers::{Due, Timers};
+use super::types::is_reliable;
 use super::{ClientId, ClientRequest, Event, Large, TableFull, TimerConfig, TransactionLayer};
 use crate::ids::Branch;
 use crate::net::{Destination, Flow, SendError, Transport};

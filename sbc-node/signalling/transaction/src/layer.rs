@@ -13,21 +13,16 @@ use rand::Rng;
 use super::client::Client;
 use super::matching::{Fingerprint, Matcher};
 use super::relayed_refusals::RelayedRefusals;
+use super::send_token::{Side, open_token};
 use super::server::{OpenCancel, RequestKey, Server};
 use super::table::{self, Table};
+use super::timers::Due;
 use super::{Config, Event, Stats};
 use crate::ids::{Branch, Ids};
 use crate::net::{Destination, Flow, SendError, SendToken, Transmit};
 use crate::servers::Servers as KnownServers;
 use crate::sip::{Message, Method};
 use crate::timer::TimerWheel;
-
-/// The transaction whose timer is due.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Due {
-    Client(u32),
-    Server(u32),
-}
 
 /// Finds the client transaction of a response: its branch, and whether it is a CANCEL, which shares
 /// the branch of its INVITE (RFC 3261 §9.1).
@@ -254,49 +249,5 @@ impl<O: Copy> TransactionLayer<O> {
     pub(super) fn send(&mut self, dest: Destination, data: Bytes, token: SendToken) {
         let token = Some(SendToken(token.0 | self.token_mark));
         self.outputs.push_back(Transmit { dest, data, token });
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
-    Client,
-    Server,
-}
-
-const OURS: u64 = 1 << 63;
-const SERVER: u64 = 1 << 62;
-/// The bits of a generation that fit into a token, below the mark of a proxy.
-const GENERATION: u32 = 0x1fff_ffff;
-
-/// The [`SendToken`] of a transaction. Bit 63 is set in all tokens of the layer; no other part of
-/// the core may set it.
-pub(super) fn seal_token(side: Side, index: u32, generation: u32) -> SendToken {
-    let side = match side {
-        Side::Client => 0,
-        Side::Server => SERVER,
-    };
-    SendToken(OURS | side | u64::from(generation & GENERATION) << 32 | u64::from(index))
-}
-
-fn open_token(SendToken(token): SendToken) -> Option<(Side, u32, u32)> {
-    if token & OURS == 0 {
-        return None;
-    }
-    let side = if token & SERVER == 0 { Side::Client } else { Side::Server };
-    let index = u32::try_from(token & u64::from(u32::MAX)).ok()?;
-    let generation = u32::try_from(token >> 32 & u64::from(GENERATION)).ok()?;
-    Some((side, index, generation))
-}
-
-/// Whether the generation in a token matches that of a transaction.
-pub(super) fn same_generation(token: u32, transaction: u32) -> bool {
-    token == transaction & GENERATION
-}
-
-/// Whether the transport of a destination is reliable.
-pub(super) fn is_reliable(dest: &Destination) -> bool {
-    match dest {
-        Destination::Flow(flow) => flow.transport.is_reliable(),
-        Destination::Target { target, .. } => target.transport.is_reliable(),
     }
 }

@@ -38,6 +38,7 @@ mod ok_retransmit;
 mod proxy;
 mod relayed_refusals;
 mod reply_route;
+mod send_token;
 mod server;
 mod table;
 mod timers;
@@ -46,7 +47,6 @@ mod types;
 use sbc_routing::{net, registrar, servers, timer};
 use sbc_sip::sip;
 
-pub use adopt::AdoptedServer;
 pub use config::{Config, TimerConfig};
 pub use large::UDP_LIMIT;
 pub use layer::TransactionLayer;
@@ -55,7 +55,9 @@ pub use proxy::PROXY_TOKEN;
 pub use reply_route::{ReplyRoute, reply_route, reply_route_to_source};
 pub use server::RequestKey;
 pub use table::Quota;
-pub use types::{ClientId, ClientRequest, Event, Large, RespondError, ServerId, Stats, TableFull};
+pub use types::{
+    AdoptedServer, ClientId, ClientRequest, Event, Large, RespondError, ServerId, Stats, TableFull,
+};
 
 #[cfg(test)]
 mod tests;

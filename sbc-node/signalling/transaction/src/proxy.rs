@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::layer::Due;
 use super::reply_route::{ReplyRoute, reply_route, reply_route_to_source};
 use super::server::{Key, RequestKey, ServerTimer};
+use super::timers::Due;
 use super::{Config, Quota, ServerId, TransactionLayer, invite_server as ist};
 use crate::ids::{Branch, Ids};
 use crate::net::Flow;

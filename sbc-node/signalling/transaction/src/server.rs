@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_sip::lines::{line_starts, position};
 
-use super::adopt::AdoptedServer;
 use super::invite_server::{self as ist, InviteServer};
-use super::layer::{Due, Side, is_reliable, same_generation, seal_token};
 use super::matching::Fingerprint;
 use super::non_invite_server::{self as nist, NonInviteServer};
 use super::reply_route::reply_route;
-use super::timers::Timers;
+use super::send_token::{Side, same_generation, seal_token};
+use super::timers::{Due, Timers};
+use super::types::{AdoptedServer, is_reliable};
 use super::{Event, Quota, RespondError, ServerId, TransactionLayer};
 use crate::net::{Destination, Flow, SendError};
 use crate::sip::{self, HeaderName, Message, Method};

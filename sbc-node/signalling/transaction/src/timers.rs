@@ -4,8 +4,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::layer::Due;
 use crate::timer::{TimerKey, TimerWheel};
+
+/// The transaction whose timer is due.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Due {
+    Client(u32),
+    Server(u32),
+}
 
 /// Marks a slot without a timer.
 const NEVER: u64 = u64::MAX;

@@ -124,3 +124,22 @@ pub struct Stats {
     /// Messages without a usable Via or CSeq.
     pub unusable: u64,
 }
+
+/// The server transaction of a request that another node received.
+#[derive(Clone, Debug)]
+pub struct AdoptedServer {
+    /// The flow of the request. If its connection ended with the old node, `conn` is `None` and the
+    /// response uses a new one (RFC 3261 §18.2.2).
+    pub flow: Flow,
+    pub request: Message,
+    /// The last provisional response; empty if none was sent.
+    pub provisional: Bytes,
+}
+
+/// Whether the transport of a destination is reliable.
+pub(super) fn is_reliable(dest: &Destination) -> bool {
+    match dest {
+        Destination::Flow(flow) => flow.transport.is_reliable(),
+        Destination::Target { target, .. } => target.transport.is_reliable(),
+    }
+}
