@@ -167,17 +167,21 @@ fn one(
         register: raw.register.iter().map(|r| register(cx, r, raw)).collect(),
         failover: failover(cx, &raw.failover),
         session_timer: session_timer(cx, &raw.session_timer),
-        max_duration_warning: duration_warning(cx, raw),
+        max_duration_warning: duration_warning(cx, file, raw),
         ..TrunkConfig::new(raw.name.get_ref(), interface)
     };
     raw.copy_plain_keys(&mut config);
     config
 }
 
-fn duration_warning(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<Duration> {
+fn duration_warning(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> Option<Duration> {
     let warning = raw.max_duration_warning.as_ref()?;
     let before = warning.get_ref().0;
-    let is_too_long = raw.max_duration.is_some_and(|limit| before >= limit.0);
+    let limit = match raw.max_duration {
+        Some(own) => Some(own.0),
+        None => file.calls.max_duration.and_then(|common| common.0),
+    };
+    let is_too_long = limit.is_some_and(|limit| before >= limit);
     if before < Duration::from_secs(1) || is_too_long {
         cx.problem(
             warning.span(),

@@ -55,6 +55,7 @@ fn what_cannot_work_is_named() {
         ("rtp-keepalive = \"20ms\"", "rtp-keepalive is from 1s to 5m"),
         ("max-duration-warning = \"0s\"", "max-duration-warning is at least 1s"),
         ("max-duration = \"1m\"\nmax-duration-warning = \"60s\"", "less than max-duration"),
+        ("max-duration-warning = \"1m\"\n[calls]\nmax-duration = \"1m\"", "less than max-duration"),
         ("min-mos = 36.0", "a MOS is between 1 and 4.5"),
         ("[[sound]]\nname = \"ring\"\ntones = \"425/100\"", "there are two sounds \"ring\""),
         ("[[sound]]\nname = \"none\"", "a sound has either file or tones"),
