@@ -48,6 +48,7 @@ mod manual;
 mod media_security;
 mod members;
 mod moves;
+mod notify;
 mod office;
 mod one;
 mod orphans;

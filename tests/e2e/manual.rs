@@ -16,6 +16,9 @@ fn follow(page: &str) {
     if page.contains("asterisk") && !has_asterisk {
         return skip(page, "no Asterisk here: make deps installs it");
     }
+    if page.contains("send-alarms") && !std::path::Path::new("/usr/sbin/rsyslogd").exists() {
+        return skip(page, "no rsyslogd here");
+    }
     if !can_make_namespaces(page) {
         return;
     }
@@ -67,6 +70,7 @@ how_tos! {
     register_with_a_carrier
     route_dids
     screen_caller_ids_in_germany
+    send_alarms
     set_up_a_queue
     set_up_a_virtual_ip
     set_up_emergency_calls

@@ -23,8 +23,8 @@ macro_rules! kinds {
                 }
             }
 
-            #[cfg(test)]
-            fn alert(self) -> &'static str {
+            /// The name of its alert, under which the runbook lists it.
+            pub fn alert(self) -> &'static str {
                 match self {
                     $(AlarmKind::$kind => $alert,)+
                 }
@@ -104,6 +104,8 @@ kinds! {
     /// - `file of XMPP:` …: a node without a cluster cannot use [its file](xmpp.md#in-a-cluster)
     /// - `msrp:` …: the node cannot listen for an [MSRP](mobile.md#msrp) stream, or cannot connect
     ///   to its peer
+    /// - `receiver NAME:` …: a [webhook or syslog server](notifications.md#when-a-receiver-fails)
+    ///   cannot be reached, or refuses messages
     Service = "service", "SbcAlarm";
     /// A rate deck that could not be loaded.
     ///

@@ -14,6 +14,7 @@ use sbc_store::journal::{Authorship, Origin};
 
 use crate::assembly::Assembly;
 use crate::history::History;
+use crate::notifications::Notifications;
 
 /// The most characters of one field of an entry.
 const TEXT_MAX: usize = 300;
@@ -124,6 +125,7 @@ pub struct AuditLog {
     node: Arc<str>,
     events: EventHub,
     history: Option<History>,
+    notifications: Arc<dyn Notifications>,
     recent: Mutex<Recent>,
 }
 
@@ -196,17 +198,19 @@ fn one_line(text: &str) -> String {
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
-    let name = Arc::clone(&node.config.node.name);
-    node.put(Arc::new(AuditLog::new(name, node.events.clone(), node.find())));
+    node.put(Arc::new(AuditLog {
+        node: Arc::clone(&node.config.node.name),
+        events: node.events.clone(),
+        history: node.find(),
+        notifications: node.get()?,
+        recent: Mutex::default(),
+    }));
     Ok(())
 }
 
 impl AuditLog {
-    pub(crate) fn new(node: Arc<str>, events: EventHub, history: Option<History>) -> AuditLog {
-        AuditLog { node, events, history, recent: Mutex::default() }
-    }
-
-    /// Writes an entry to the log and the history. Changes in the console are also events.
+    /// Writes an entry to the log, the history and the receivers of `[[notify]]`. Changes in the
+    /// console are also events.
     pub fn write(&self, change: &Change, outcome: &ChangeOutcome) {
         let mut recent = self.recent.lock();
         let Some(mut entry) = recent.entry(unix_ms(), change, outcome) else { return };
@@ -226,6 +230,7 @@ impl AuditLog {
                 (account.clone(), details.map(|(key, value)| (key, value.clone())).into())
             });
         }
+        self.notifications.audited(&entry);
         if let Some(history) = &self.history {
             history.add(pb::HistoryCopy { audit: vec![entry], ..pb::HistoryCopy::default() });
         }

@@ -41,6 +41,7 @@ use crate::history::History;
 use crate::in_force::InForce;
 use crate::missing::MissingSection;
 use crate::monitor::Monitor;
+use crate::notifications::Notifications;
 use crate::queues::Queues;
 use crate::recordings::Recordings;
 use crate::reload::Reloader;
@@ -120,6 +121,7 @@ pub struct Context {
     pub route_check: Arc<RouteCheck>,
     pub cdr_finder: Arc<CdrFinder>,
     pub audit: Arc<AuditLog>,
+    pub notifications: Arc<dyn Notifications>,
     pub monitor: Arc<Monitor>,
     components: Components,
     state: AtomicU8,
@@ -165,6 +167,7 @@ impl Context {
             route_check: node.get()?,
             cdr_finder: node.get()?,
             audit: node.get()?,
+            notifications: node.get()?,
             monitor: node.get()?,
             state: AtomicU8::new(0),
             fetched: node.metrics.with(Fetched::default()),

@@ -39,6 +39,7 @@ pub mod membership;
 pub mod missing;
 pub mod monitor;
 pub mod names;
+pub mod notifications;
 pub mod numbers;
 mod peers;
 pub mod ports;

@@ -1,5 +1,6 @@
 //! The task that watches a node. Once a second it judges the calls, samples the load and compares
-//! the alarms. Each change of an alarm goes to the log, the event stream, history and SNMP.
+//! the alarms. Each change of an alarm goes to the log, the event stream, history, SNMP and the
+//! receivers of `[[notify]]`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,6 +36,7 @@ use tokio::time::{sleep, timeout};
 use crate::alarms::Reports;
 use crate::assembly::Assembly;
 use crate::history::{History, LastingAlarms};
+use crate::notifications::Notifications;
 use crate::replication::Replication;
 use crate::resources;
 
@@ -110,6 +112,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         anchor: node.get()?,
         events: node.events.clone(),
         history: node.find(),
+        notifications: node.get()?,
         health: Mutex::new(former.health),
         file: former.path.map(Mutex::new),
         crashed_ms: former.crashed_ms,
@@ -129,6 +132,7 @@ pub struct Monitor {
     anchor: Arc<MediaAnchor>,
     events: EventHub,
     history: Option<History>,
+    notifications: Arc<dyn Notifications>,
     health: Mutex<SavedHealth>,
     /// The file, locked while it is written. `None` on a node that stores nothing.
     file: Option<Mutex<PathBuf>>,
@@ -243,9 +247,11 @@ impl Monitor {
             self.unsaved.notify_one();
             self.report_alarms(&health.node, &changes);
         }
+        let logged = health.log.open();
+        self.notifications.alarms_compared(&changes, &logged);
         let mut open: Vec<LoggedAlarm> =
             unlogged.into_iter().map(|alarm| health.log.unlogged(alarm, unix_ms())).collect();
-        open.extend(health.log.open());
+        open.extend(logged);
         open
     }
 
@@ -281,7 +287,9 @@ impl Monitor {
             let alarm = Alarm::of_node(&health.node, "has started again after a crash");
             let ended = health.log.add_ended(alarm, crashed_ms, unix_ms());
             // Managers show an end only if they have seen its beginning.
-            self.notify(&LoggedAlarm { ended_ms: None, ..ended.clone() });
+            let begun = LoggedAlarm { ended_ms: None, ..ended.clone() };
+            self.notify(&begun);
+            self.notifications.alarms_compared(&[begun, ended.clone()], &health.log.open());
             self.report_alarms(&health.node, &[ended]);
         }
         tokio::spawn(supervised("alarms", Arc::clone(self).watch_health(observed)));

@@ -86,6 +86,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("routing check", route_check::assemble),
     real("agreement", agreement::assemble),
     real("search of CDRs", cdr_search::assemble),
+    real("notifications", sbc_notify::assemble),
     real("audit", audit::assemble),
     // These work on the ports and components of all others, and so stay last.
     simulated("ports", Assembly::connect_ports),

@@ -234,6 +234,7 @@ fn file_config(
         log: log(cx, &file.log),
         metrics: file.metrics.listen.as_ref().map(|l| *l.get_ref()),
         snmp: file.snmp.as_ref().map(|s| super::snmp::convert(cx, s)),
+        notify: super::notify::convert(cx, &file.notify),
         trace: file.trace.as_ref().map(|t| trace(cx, t.get_ref())),
         hep: file.hep.as_ref().map(|h| hep(cx, h.get_ref())),
         admin: admin(cx, &file.admin),

@@ -324,23 +324,7 @@ fn diameter_tls(cx: &mut Context<'_>, raw: &Diameter) -> Option<TlsConfig> {
         }
         return None;
     }
-    let identity = match (&raw.certificate, &raw.key) {
-        (Some(certificate), Some(key)) => {
-            let files = (cx.path(certificate.get_ref()), cx.path(key.get_ref()));
-            if let Err(error) = sbc_files::tls::certificates(&files.0) {
-                cx.problem(certificate.span(), error.to_string());
-            }
-            if let Err(error) = sbc_files::tls::key(&files.1) {
-                cx.problem(key.span(), error.to_string());
-            }
-            Some(files)
-        }
-        (Some(alone), None) | (None, Some(alone)) => {
-            cx.problem(alone.span(), "certificate and key need each other");
-            None
-        }
-        (None, None) => None,
-    };
+    let identity = lookup::client_identity(cx, raw.certificate.as_ref(), raw.key.as_ref());
     Some(TlsConfig { ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)), identity })
 }
 

@@ -37,6 +37,7 @@ mod internal;
 mod lookup;
 mod machine;
 mod mentioned;
+pub mod notify;
 mod overlap;
 mod parse;
 mod platform;
@@ -188,6 +189,8 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// The AgentX subagent, if the node is one.
     pub snmp: Option<SnmpConfig>,
+    /// The webhooks and syslog servers for alarms, the audit log and events.
+    pub notify: Vec<notify::ReceiverConfig>,
     pub trace: Option<sbc_edge::telemetry::tap::TraceConfig>,
     pub hep: Option<sbc_edge::telemetry::hep::HepConfig>,
     pub admin: AdminConfig,

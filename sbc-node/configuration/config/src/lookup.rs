@@ -178,6 +178,31 @@ pub(super) fn authorities(cx: &mut Context<'_>, path: &Spanned<PathBuf>) -> Opti
     }
 }
 
+/// The full paths of a TLS client's certificate and key, which are checked.
+pub(super) fn client_identity(
+    cx: &mut Context<'_>,
+    certificate: Option<&Spanned<PathBuf>>,
+    key: Option<&Spanned<PathBuf>>,
+) -> Option<(PathBuf, PathBuf)> {
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => {
+            let files = (cx.path(certificate.get_ref()), cx.path(key.get_ref()));
+            if let Err(error) = sbc_files::tls::certificates(&files.0) {
+                cx.problem(certificate.span(), error.to_string());
+            }
+            if let Err(error) = sbc_files::tls::key(&files.1) {
+                cx.problem(key.span(), error.to_string());
+            }
+            Some(files)
+        }
+        (Some(alone), None) | (None, Some(alone)) => {
+            cx.problem(alone.span(), "certificate and key need each other");
+            None
+        }
+        (None, None) => None,
+    }
+}
+
 fn radius(cx: &mut Context<'_>, text: &Spanned<RadiusText>, node: &str) -> RadiusConfig {
     let raw = text.get_ref();
     if raw.servers.is_empty() || raw.servers.len() > 8 {

@@ -68,6 +68,7 @@ pub(super) struct File {
     pub(super) metrics: Metrics,
     pub(super) speech: Option<Spanned<super::speech::Speech>>,
     pub(super) snmp: Option<Spanned<super::snmp::Snmp>>,
+    pub(super) notify: Vec<Spanned<super::notify::Notify>>,
     pub(super) trace: Option<Spanned<Trace>>,
     pub(super) hep: Option<Spanned<Hep>>,
     pub(super) admin: Admin,

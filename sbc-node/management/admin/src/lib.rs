@@ -31,6 +31,7 @@ mod media;
 mod member;
 mod method;
 mod nodes;
+mod notifications;
 mod outcome;
 mod paging;
 mod peers;

@@ -30,6 +30,7 @@ use sbc_proto::admin::v1::history_server::HistoryServer;
 use sbc_proto::admin::v1::media_server::MediaServer;
 use sbc_proto::admin::v1::member_server::MemberServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
+use sbc_proto::admin::v1::notifications_server::NotificationsServer;
 use sbc_proto::admin::v1::provisioning_server::ProvisioningServer;
 use sbc_proto::admin::v1::queues_server::QueuesServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
@@ -204,6 +205,7 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
         .add_service(AccountsServer::new(api.clone()))
         .add_service(UsersServer::new(api.clone()))
         .add_service(MemberServer::new(api.clone()))
+        .add_service(NotificationsServer::new(api.clone()))
         .add_service(
             VersionsServer::new(api.clone()).max_decoding_message_size(versions::MESSAGE_BYTES_MAX),
         )

@@ -134,6 +134,9 @@ pub(super) enum Command {
     /// The TLS certificates that the nodes present.
     #[command(subcommand)]
     Certificates(Certificates),
+    /// The webhooks and syslog servers that receive alarms and the audit log.
+    #[command(subcommand)]
+    Notify(super::notify::Notify),
     /// Show or set the log level.
     #[command(subcommand)]
     Log(Log),

@@ -30,6 +30,7 @@ mod history;
 mod kube;
 mod ladder;
 mod lists;
+mod notify;
 mod output;
 mod prompts;
 mod provisioning;

@@ -121,6 +121,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Accounts(command) => super::accounts::run(channel, command, json).await,
         Command::Config(command) => config(channel, command, json).await,
         Command::Certificates(command) => super::certificates::run(channel, command, json).await,
+        Command::Notify(command) => super::notify::run(channel, command, json).await,
         Command::Log(Log::Level { level }) => {
             let request = pb::LogLevelRequest { level: level.unwrap_or_default() };
             let reply = client!(NodeClient, channel).log_level(request).await?;

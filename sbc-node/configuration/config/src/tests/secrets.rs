@@ -147,6 +147,12 @@ url = "https://u:§@speech.example/"
 secret = "§"
 token = "§"
 
+[[notify]]
+name = "chat"
+url = "https://chat.example/hooks/§"
+secret = "§"
+token = "§"
+
 [trace]
 endpoint = "http://u:§@otel.example:4317"
 
