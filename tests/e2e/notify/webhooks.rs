@@ -20,7 +20,7 @@ kinds = ["audit", "ban"]
 const CHAT: &str = r#"
 [[notify]]
 name = "chat"
-url = "http://127.0.0.1:8000/chat"
+url = "http://u:5ec2e7@127.0.0.1:8000/chat"
 format = "chat"
 "#;
 
@@ -46,6 +46,7 @@ fn a_reload_adds_corrects_and_removes_webhooks_and_nothing_shows_their_secrets()
         });
     };
     wait_line(&format!("CRITICAL `n1: {TRUNK_DOWN}`"));
+    assert!(hook.posts("/chat")[0].head.contains("Basic dTo1ZWMyZTc="));
     wait_line("WARNING `n1: receiver siem: HTTP 404 Not Found`");
     let (code, table) = node.ctl_text("notify test");
     assert!(code == 1 && table.contains("HTTP 404") && table.contains("HTTP 200"), "{table}");

@@ -18,7 +18,7 @@ const ATTEMPT_WITHIN: Duration = Duration::from_secs(10);
 const BATCH_MAX: usize = 100;
 
 pub(crate) enum Destination {
-    Webhook(Webhook),
+    Webhook(Box<Webhook>),
     Syslog(SyslogConfig),
 }
 
@@ -27,7 +27,9 @@ impl Destination {
     /// The authorities cannot be read.
     pub(crate) fn new(config: &DestinationConfig) -> anyhow::Result<Destination> {
         Ok(match config {
-            DestinationConfig::Webhook(webhook) => Destination::Webhook(Webhook::new(webhook)?),
+            DestinationConfig::Webhook(webhook) => {
+                Destination::Webhook(Box::new(Webhook::new(webhook)?))
+            }
             DestinationConfig::Syslog(syslog) => Destination::Syslog(syslog.clone()),
         })
     }
