@@ -10,6 +10,7 @@ use sbc_record::peers::{WAITING_ROOM_TRUNK, without_addresses};
 
 pub(crate) const ALARM_RAISED: &str = "alarm.raised";
 pub(crate) const ALARM_ENDED: &str = "alarm.ended";
+pub(crate) const MISSED: &str = "missed";
 const TEXT_BYTES_MAX: usize = 1_000;
 
 /// The origins of messages, from the most urgent to the least.
@@ -150,7 +151,7 @@ impl Message {
         Message {
             severity: Severity::Warning,
             details: vec![("missed", count.to_string())],
-            ..Message::new(at_ms, "missed", receiver, &text)
+            ..Message::new(at_ms, MISSED, receiver, &text)
         }
     }
 

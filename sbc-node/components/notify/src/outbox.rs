@@ -11,7 +11,7 @@ use sbc_base::backoff::Backoff;
 use sbc_health::log::LoggedAlarm;
 
 use crate::failure::DeliveryError;
-use crate::message::{ALARM_RAISED, Class, Message};
+use crate::message::{ALARM_RAISED, Class, MISSED, Message};
 
 /// The bound of each of the three queues. A full queue drops its oldest message.
 const QUEUED_MAX: usize = 5_000;
@@ -165,10 +165,13 @@ impl Outbox {
 
     pub(crate) fn sent(&mut self, now: Instant, batch: Batch, result: Result<(), DeliveryError>) {
         self.sending = 0;
-        let count = batch.messages.len() as u64;
         match &result {
-            Ok(()) => self.totals.sent += count,
-            Err(DeliveryError::Rejected(_)) => self.add_missed(count),
+            Ok(()) => self.totals.sent += batch.messages.len() as u64,
+            Err(DeliveryError::Rejected(_)) => {
+                // A rejected report must not cause another, or the receiver's alarm would keep returning.
+                let lost = batch.messages.iter().filter(|message| message.kind != MISSED);
+                self.add_missed(lost.count() as u64);
+            }
             Err(DeliveryError::Unavailable(_)) => {
                 let queue = &mut self.queues[batch.class as usize];
                 batch.messages.into_iter().rev().for_each(|message| queue.push_front(message));
@@ -213,6 +216,8 @@ impl Outbox {
 
     /// The receiver has new settings, which are tried at once.
     pub(crate) fn redirected(&mut self, now: Instant) {
+        // The new destination gets the open alarms from `introduce`, and may not need their repetition.
+        self.open.clear();
         self.check_at = now;
         if let Health::Failing { retry_at, .. } = &mut self.health {
             *retry_at = now;
@@ -231,11 +236,6 @@ impl Outbox {
 
     pub(crate) fn is_working(&self) -> bool {
         matches!(self.health, Health::Working)
-    }
-
-    /// Whether a node that stops has no reason to wait for this receiver.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.queued() == 0 || matches!(self.health, Health::Failing { .. })
     }
 
     pub(crate) fn queued(&self) -> usize {
@@ -352,6 +352,26 @@ mod tests {
         run.step(Err(DeliveryError::Rejected("HTTP 400".to_owned())));
         assert_eq!(run.outbox.problem(), Some("HTTP 400"));
         assert_eq!(run.steps(&Ok(())), ["wait 1", "request.refused c", "missed noc", "idle"]);
+    }
+
+    #[test]
+    fn a_rejected_report_of_missed_messages_causes_no_further_report() {
+        let mut run = Run::new(PLAIN);
+        run.outbox.add_missed(7);
+        assert_eq!(run.step(Err(DeliveryError::Rejected("HTTP 400".to_owned()))), "missed noc");
+        run.push(refusal("a"));
+        assert_eq!(run.steps(&Ok(())), ["wait 1", "request.refused a", "idle"]);
+        assert_eq!((run.outbox.problem(), run.outbox.totals().missed), (None, 7));
+    }
+
+    #[test]
+    fn a_new_destination_gets_an_open_alarm_only_once() {
+        let mut run = Run::new(CHECKED);
+        run.outbox.set_open(vec![trunk_down("t", None)]);
+        run.outbox.redirected(run.now);
+        assert_eq!(run.step(Ok(())), "check 0");
+        run.outbox.introduce(&[trunk_down("t", None)]);
+        assert_eq!(run.steps(&Ok(())), ["alarm.raised trunk t", "wait 60"]);
     }
 
     #[test]

@@ -183,13 +183,14 @@ impl Receiver {
 
     async fn drained(&self) {
         self.retired.notified().await;
-        let settled = async {
-            while !self.state.lock().outbox.is_settled() {
+        // A receiver whose last attempt failed gets this time too: that attempt may be long ago.
+        let emptied = async {
+            while self.state.lock().outbox.queued() > 0 {
                 sleep(DRAIN_POLL).await;
             }
         };
         // `serve` logs the messages that remain.
-        let _ = timeout(DRAIN_WITHIN, settled).await;
+        let _ = timeout(DRAIN_WITHIN, emptied).await;
     }
 
     async fn deliver(&self, connection: &mut Option<Connection>) {
@@ -246,7 +247,8 @@ impl Receiver {
             () = self.changed.notified() => return,
             () = due => return,
         }
-        *connection = None;
+        // RFC 5425 §4.4: the sender answers the server's `close_notify` with its own.
+        close(connection).await;
         self.state.lock().outbox.disconnected(Instant::now());
     }
 
@@ -270,5 +272,33 @@ impl Receiver {
 async fn close(connection: &mut Option<Connection>) {
     if let Some(open) = connection.take() {
         open.close().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use sbc_config::notify::{DestinationConfig, SyslogConfig, SyslogFacility, SyslogTransport};
+
+    use super::*;
+    use crate::failure::DeliveryError;
+    use crate::message::samples::alarm;
+
+    #[tokio::test]
+    async fn a_retired_receiver_waits_for_its_messages_also_after_an_earlier_failure() {
+        // Nothing is sent: the receiver's task does not run.
+        let destination = DestinationConfig::Syslog(SyslogConfig {
+            host: "127.0.0.1".to_owned(),
+            port: 514,
+            transport: SyslogTransport::Udp,
+            facility: SyslogFacility::Daemon,
+        });
+        let config = ReceiverConfig { name: "noc".to_owned(), kinds: Vec::new(), destination };
+        let receiver = Receiver::new("n1".into(), Setup::new(&config).unwrap());
+        let rejection = Err(DeliveryError::Rejected("HTTP 400".to_owned()));
+        receiver.state.lock().outbox.checked(Instant::now(), rejection);
+        receiver.push(Arc::new(alarm("t", None)));
+        receiver.retire();
+        assert!(receiver.drained().now_or_never().is_none());
     }
 }

@@ -57,7 +57,11 @@ fn fields(message: &Message, bytes_max: usize) -> String {
         pairs.push(("key", &message.key));
     }
     pairs.push(("subject", &message.subject));
-    pairs.extend(message.details.iter().map(|(name, value)| (*name, value.as_str())));
+    for (name, value) in &message.details {
+        // `console.action` has a subject among its details, and parsers keep one value for each name.
+        let name = if *name == "subject" { "detail-subject" } else { name };
+        pairs.push((name, value));
+    }
     let mut fields = String::new();
     for (name, value) in pairs {
         let space = if fields.is_empty() { "" } else { " " };
@@ -102,6 +106,12 @@ mod tests {
             kind=\"request.refused\" id=\"2e\" subject=\"ä\\\" x=\\\"\\\\\" status=\"403\"";
         assert_eq!(line, expected);
         assert_eq!(frame("ä b"), "4 ä b");
+    }
+
+    #[test]
+    fn a_detail_does_not_repeat_the_name_of_the_subject() {
+        let message = Message { details: vec![("subject", "t".to_owned())], ..refusal("ann") };
+        assert!(line(N1, &message, 2_048).ends_with(" subject=\"ann\" detail-subject=\"t\""));
     }
 
     proptest! {
