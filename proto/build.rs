@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("BackupChunk.data", "#[serde(skip)]")
         .field_attribute("RestoreBackupRequest.data", "#[serde(skip)]")
         .field_attribute("ExportChunk.data", "#[serde(skip)]")
+        .field_attribute("SupportArchive.data", "#[serde(skip)]")
         .field_attribute("ReadRecordingReply.data", "#[serde(skip)]")
         // Requests are serialized only for the audit log, which has the length of an import.
         .field_attribute("ImportNumbersRequest.numbers", LENGTH)

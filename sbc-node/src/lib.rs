@@ -8,3 +8,4 @@ mod console;
 pub mod firewall;
 pub mod init;
 pub mod process;
+pub mod support;

@@ -15,6 +15,7 @@ use sbc_import as import;
 use sbc_node::account::{self, Account};
 use sbc_node::firewall;
 use sbc_node::init::{self, Init};
+use sbc_node::support;
 
 /// A Session Border Controller.
 #[derive(Parser)]
@@ -71,6 +72,9 @@ enum Command {
     /// Run the T.38 fax gateways of the node that has started this process.
     #[command(hide = true)]
     FaxGateway,
+    /// Build the archive of `sbcctl support` from the files on this machine.
+    #[command(hide = true)]
+    SupportArchive(support::Args),
     /// Be the guardian of the cluster node that has started this process.
     #[command(hide = true)]
     Guardian { data: PathBuf },
@@ -109,6 +113,11 @@ fn main() -> ExitCode {
         Command::Mib { root } => done(mib(root.as_ref())),
         Command::Guardian { data } => {
             done(sbc_guardian::watch(&data).map_err(|e| format!("guardian: {e:#}")))
+        }
+        Command::SupportArchive(args) => {
+            // Only root may read the firewall, and `as_service` gives up root's rights.
+            let machine = sbc_support::machine::describe();
+            as_service(&args.config, |_| done(support::write_archive(&args, &machine)))
         }
         Command::Man { folder } => done(manual(&folder)),
     }

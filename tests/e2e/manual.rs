@@ -57,6 +57,7 @@ how_tos! {
     connect_asterisk_or_freepbx
     connect_microsoft_teams
     debug_a_failed_call
+    report_a_bug
     debug_one_way_audio
     encrypt_calls
     erase_personal_data

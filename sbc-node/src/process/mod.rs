@@ -4,6 +4,7 @@
 //! shards. `node_handle.rs` connects a shard to the subsystems.
 
 mod allocator;
+mod last_log;
 pub mod node_handle;
 mod shards;
 mod start;
@@ -16,6 +17,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use last_log::LastLog;
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_config as config;
 use sbc_contract::{Command as CoreCommand, Input};
@@ -84,14 +86,20 @@ pub fn run(path: &Path) -> ExitCode {
     for mistake in &config.mistakes {
         tracing::error!("configuration: {}", mistake.located(path));
     }
-    match start_and_supervise(path, loaded, log) {
+    let last_log = LastLog::new(&config.admin.socket, log.recent());
+    last_log.save_at_panics();
+    let code = match start_and_supervise(path, loaded, log) {
         Ok(code) => code,
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "cannot start");
             print_error(&format!("sbc-node: {error:#}"));
             ExitCode::from(EXIT_START)
         }
+    };
+    if code != ExitCode::SUCCESS {
+        last_log.save_failure();
     }
+    code
 }
 
 /// Raises the limit of file descriptors to the hard limit: a call needs four sockets.

@@ -34,6 +34,7 @@ mod secrets;
 mod secure;
 mod setup;
 mod sql_server;
+mod support;
 mod tcp;
 mod tenant_login;
 mod udp;

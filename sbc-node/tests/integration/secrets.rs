@@ -15,12 +15,12 @@ use crate::process::browser::Browser;
 use crate::process::register::{ctl_with_input, registering};
 use crate::process::{Node, Phone};
 
-const MARK: &str = "5ec2e7a11";
+pub(crate) const MARK: &str = "5ec2e7a11";
 const OTHER_MARK: &str = "0dd5ecb22";
-const PASSWORD: &str = "5ec2e7a11-of-a-person";
+pub(crate) const PASSWORD: &str = "5ec2e7a11-of-a-person";
 
 /// `§` is the mark. All servers are at `SERVER`, which closes each connection.
-const SECRETS: &str = r#"
+pub(crate) const SECRETS: &str = r#"
 [[route]]
 source = "phones"
 target = "pbx"
@@ -107,7 +107,7 @@ oidc = { issuer = "https://u:§@SERVER", client-id = "sbc", client-secret = "§"
 "#;
 
 /// The secrets of the trunk `pbx`.
-const TRUNK_SECRETS: &str = r#"credentials = { realm = "r", username = "u", password = "§" }
+pub(crate) const TRUNK_SECRETS: &str = r#"credentials = { realm = "r", username = "u", password = "§" }
 headers = { set = { X-Api-Key = "§" } }"#;
 
 /// The value of `response` in the credentials of a request.

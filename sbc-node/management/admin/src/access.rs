@@ -64,6 +64,7 @@ const SUBJECT_FIELDS: &[&str] = &[
     "numbers",
     "callers",
     "accept_losses",
+    "personal",
     "queue",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
@@ -182,7 +183,7 @@ fn verdict(entrance: Entrance, context: &Context, request: &UntypedRequest<'_>) 
 fn refusal_of_witness(context: &Context, name: (&str, &str)) -> Option<Status> {
     let is_about_itself = matches!(
         name,
-        ("Node" | "Cluster" | "Events" | "Config", _)
+        ("Node" | "Cluster" | "Events" | "Config" | "Support", _)
             | ("Takeover", "preview_drain")
             | ("History", "alarms")
     );

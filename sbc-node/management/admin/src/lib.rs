@@ -46,6 +46,7 @@ pub mod server;
 mod service;
 #[cfg(feature = "full")]
 pub mod snmp;
+mod support;
 mod takeover;
 mod tenant;
 mod trunks;

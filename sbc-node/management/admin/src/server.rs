@@ -34,6 +34,7 @@ use sbc_proto::admin::v1::provisioning_server::ProvisioningServer;
 use sbc_proto::admin::v1::queues_server::QueuesServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
 use sbc_proto::admin::v1::routes_server::RoutesServer;
+use sbc_proto::admin::v1::support_server::SupportServer;
 use sbc_proto::admin::v1::takeover_server::TakeoverServer;
 use sbc_proto::admin::v1::trunks_server::TrunksServer;
 use sbc_proto::admin::v1::users_server::UsersServer;
@@ -199,6 +200,7 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
                 .max_decoding_message_size(provisioning::MESSAGE_BYTES_MAX),
         )
         .add_service(RoutesServer::new(api.clone()))
+        .add_service(SupportServer::new(api.clone()))
         .add_service(TrunksServer::new(api.clone()))
         .add_service(RegistrationsServer::new(api.clone()))
         .add_service(AccountsServer::new(api.clone()))

@@ -172,6 +172,9 @@ pub(super) enum Command {
         #[arg(long, short = 'n')]
         count: Option<u64>,
     },
+    /// Write one archive of the cluster's state for a bug report, without secrets and with pseudonyms
+    /// for numbers and names. Also works if the node does not start. Nothing is sent anywhere.
+    Support(super::support::Support),
     /// Place one test call through an SBC.
     Call(Call),
     /// Kubernetes helpers: node address lookup, the preStop hook and the Helm hook.

@@ -111,7 +111,7 @@ async fn recording(channel: Channel, request: pb::ExportRecordingRequest, folder
 }
 
 /// A file that is removed again unless it is kept, so that no half of one stays behind.
-struct NewFile {
+pub(super) struct NewFile {
     path: PathBuf,
     file: File,
     is_kept: bool,
@@ -119,7 +119,7 @@ struct NewFile {
 
 impl NewFile {
     /// Replaces no file. Only the user may read the new one, because it has personal data.
-    fn create(folder: &Path, name: &str) -> Result<NewFile, Failure> {
+    pub(super) fn create(folder: &Path, name: &str) -> Result<NewFile, Failure> {
         let is_plain =
             name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
         if !is_plain || name.is_empty() || name.starts_with('.') {
@@ -132,15 +132,20 @@ impl NewFile {
         }
     }
 
-    fn write(&mut self, data: &[u8]) -> Done {
+    pub(super) fn write(&mut self, data: &[u8]) -> Done {
         let written = self.file.write_all(data);
         written.map_err(|error| Failure::Refused(format!("{}: {error}", self.path.display())))
     }
 
     /// Prints the path.
-    fn keep(mut self) {
+    fn keep(self) {
+        println!("{}", self.into_path().display());
+    }
+
+    /// Keeps the file.
+    pub(super) fn into_path(mut self) -> PathBuf {
         self.is_kept = true;
-        println!("{}", self.path.display());
+        self.path.clone()
     }
 }
 

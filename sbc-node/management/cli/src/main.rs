@@ -42,6 +42,7 @@ mod replay;
 mod run;
 mod sheet;
 mod shell;
+mod support;
 mod undo;
 mod users;
 mod versions;

@@ -63,6 +63,9 @@ pub(super) async fn run(args: Args) -> Done {
     if let Command::Calls(Calls::Explain { id, file: Some(file), .. }) = &args.command {
         return explain::from_file(id, file, json);
     }
+    if let Command::Support(support) = &args.command {
+        return super::support::run(&args, support, json).await;
+    }
     let channel = client::connect(&args).await?;
     match args.command {
         Command::Status => {
@@ -144,6 +147,7 @@ pub(super) async fn run(args: Args) -> Done {
             drain::run(channel, options).await
         }
         Command::Node(Node::Drain { undo, .. }) => drain::switch(channel, undo, json).await,
+        Command::Support(_) => Ok(()),
         Command::Completions { .. } | Command::Man { .. } | Command::Call(_) | Command::Cell(_) => {
             Ok(())
         }

@@ -20,7 +20,7 @@ mod view;
 mod writer;
 
 pub use error::Error;
-pub use number::{NotANumber, PersonalNumber};
+pub use number::{NotANumber, PersonalNumber, country_code_digits};
 pub use reader::{PersonalCalls, Reader};
 pub use record::Record;
 pub use view::{Show, TenantView, summary};

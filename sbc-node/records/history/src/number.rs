@@ -90,13 +90,7 @@ impl Public {
             Form::National => false,
             Form::Bare => self.digits.len() >= BARE_INTERNATIONAL_DIGITS_MIN,
         };
-        let code_digits = if self.digits.starts_with(['1', '7']) {
-            1
-        } else if TWO_DIGIT_CODES.split(' ').any(|code| self.digits.starts_with(code)) {
-            2
-        } else {
-            3
-        };
+        let code_digits = country_code_digits(&self.digits);
         // Italian numbers keep their zero behind the country code.
         has_code.then(|| self.digits[code_digits..].trim_start_matches('0'))
     }
@@ -123,6 +117,17 @@ impl Public {
             && self.digits.len() >= PREFIXED_DIGITS_MIN
             && dialled.digits.strip_suffix(self.digits.as_str()).is_some_and(is_prefix);
         is_prefixed || self.national() == Some(dialled.digits.as_str())
+    }
+}
+
+/// The length of the country code with which the digits of an international number begin.
+pub fn country_code_digits(digits: &str) -> usize {
+    if digits.starts_with(['1', '7']) {
+        1
+    } else if TWO_DIGIT_CODES.split(' ').any(|code| digits.starts_with(code)) {
+        2
+    } else {
+        3
     }
 }
 

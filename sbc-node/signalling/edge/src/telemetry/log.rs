@@ -9,6 +9,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use super::log_lines::{self, Fields, JsonLines, Lines};
+use super::recent_log::RecentLog;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub enum Format {
 pub struct LogControl {
     reload: reload::Handle<EnvFilter, Registry>,
     current: Arc<Mutex<String>>,
+    recent: RecentLog,
 }
 
 /// The text is neither a level nor a filter directive.
@@ -39,6 +41,11 @@ impl LogControl {
     /// The filter in force.
     pub fn level(&self) -> String {
         self.current.lock().clone()
+    }
+
+    /// The latest events that have passed the filter.
+    pub fn recent(&self) -> &RecentLog {
+        &self.recent
     }
 
     /// Changes the filter: `debug`, or `info,sbc_b2bua=trace`.
@@ -164,7 +171,11 @@ pub fn check(level: &str) -> Result<(), BadLevel> {
 /// If `level` is not a filter. A subscriber that is installed already (tests) is left alone.
 pub fn init(format: Format, level: &str) -> Result<LogControl, BadLevel> {
     let (filter, reload) = reload::Layer::new(parse(level)?);
-    let registry = tracing_subscriber::registry().with(filter);
+    let recent = RecentLog::default();
+    let writer = recent.clone();
+    let copy = tracing_subscriber::fmt::layer().with_writer(move || writer.clone()).json();
+    let copy = copy.flatten_event(true).with_current_span(false).with_span_list(false);
+    let registry = tracing_subscriber::registry().with(filter).with(copy);
     let installed = match format {
         Format::Pretty => {
             let ansi = std::io::stderr().is_terminal();
@@ -182,7 +193,7 @@ pub fn init(format: Format, level: &str) -> Result<LogControl, BadLevel> {
     if let Err(error) = installed {
         tracing::debug!(%error, "a log subscriber is installed already");
     }
-    Ok(LogControl { reload, current: Arc::new(Mutex::new(level.to_owned())) })
+    Ok(LogControl { reload, current: Arc::new(Mutex::new(level.to_owned())), recent })
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub mod mask;
 pub mod media_metrics;
 pub mod metrics;
 mod proxy_metrics;
+pub mod recent_log;
 mod recording_metrics;
 pub mod refusals;
 pub mod routing_metrics;
