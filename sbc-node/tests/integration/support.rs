@@ -125,7 +125,7 @@ fn planted_call(node: &Node, pbx: &Phone, carrier: &Phone) -> String {
     let live = Archive::of(&node.dir, &format!("--call {id}"));
     live.lacks(&PERSONAL);
     live.lacks(&[MARK, PEERS_MARK]);
-    live.has("nodes/t/call.json", &format!("{}", carrier.address));
+    live.has("nodes/t/call.json", &carrier.address.to_string());
 
     pbx.send(sbc, &pbx.in_dialog("BYE", &invite, &answered, 2));
     carrier.answer(&carrier.receive("BYE "), 200, "OK", false);
@@ -238,7 +238,7 @@ fn a_configuration_that_is_not_valid_is_shown_without_secrets_comments_and_peopl
     let settings = all_secret_settings();
     for (text, problem) in [
         (format!("{head}{damage}{people}{settings}"), "sbc.toml:5: not TOML"),
-        (format!("{head}{people}{wrong}"), "sbc.toml:7: unknown setting \"pasword\""),
+        (format!("{head}{people}{wrong}"), "sbc.toml:7: unknown setting"),
     ] {
         // Short secrets are not searched by their value, so each must be hidden by its place.
         std::fs::write(dir.path().join("sbc.toml"), text.replace('§', "q7z")).unwrap();

@@ -73,6 +73,7 @@ fn json(reply: impl Serialize) -> Content {
 
 /// Collects the state of all nodes, and the call with this id unless it is empty.
 pub async fn cluster(evidence: &mut Evidence, sources: &[Source], call: &str) {
+    evidence.nodes.extend(sources.iter().map(|source| source.name.clone()));
     let mut answering = Vec::new();
     for (source, replies) in sources.iter().zip(join_all(sources.iter().map(node)).await) {
         let name = &source.name;

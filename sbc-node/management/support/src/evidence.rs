@@ -28,6 +28,7 @@ pub struct Evidence {
     pub(crate) files: Vec<(String, Content)>,
     /// The names, addresses and aliases of users. They only serve to recognise users in sentences.
     pub(crate) users: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     pub(crate) missing: Vec<String>,
 }
 

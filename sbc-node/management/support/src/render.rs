@@ -26,6 +26,7 @@ pub(crate) struct Rendered {
 /// contain, so that the second pass also finds them in the sentences of earlier files.
 pub(crate) fn render(evidence: &Evidence, scrubber: &mut Scrubber) -> Rendered {
     if !scrubber.is_personal() {
+        evidence.nodes.iter().for_each(|node| scrubber.learn_node(node));
         for user in &evidence.users {
             scrubber.party(user);
         }

@@ -30,8 +30,10 @@ pub(crate) const HIDDEN: &str = "<hidden>";
 
 /// The meaning of a field of a reply, a CDR or a log event, or of a label of a metric.
 enum Meaning {
-    /// The SBC's own word or identifier, which must stay although a user may have the same name.
+    /// The SBC's own word, which must stay although a user may have the same name.
     Technical,
+    /// The id of a call, or that of an alarm, which contains the alarm's subject.
+    OwnId,
     /// A number, a user or a URI.
     Party,
     DisplayName,
@@ -44,10 +46,12 @@ enum Meaning {
 impl Meaning {
     fn of(key: &str) -> Meaning {
         match key {
-            "id" | "call" | "transfer_of" | "receipt_of" | "node" | "first_node" | "version"
-            | "software" | "state" | "severity" | "method" | "transport" | "outcome"
-            | "refusal" | "ended_by" | "digest" | "fingerprint" | "le" | "shard" | "status"
-            | "place" | "thread" | "codecs" | "config_path" => Meaning::Technical,
+            "id" | "call" | "transfer_of" | "receipt_of" => Meaning::OwnId,
+            "node" | "first_node" | "version" | "software" | "state" | "severity" | "method"
+            | "transport" | "outcome" | "refusal" | "ended_by" | "digest" | "fingerprint"
+            | "le" | "shard" | "status" | "place" | "thread" | "codecs" | "config_path" => {
+                Meaning::Technical
+            }
             "from" | "to" | "user" | "aor" | "caller" | "called" | "dialled" | "dialled_number"
             | "called_number" | "called_user" | "agent" | "member" | "asserted" | "uri"
             | "contact" | "account" | "author" | "number" | "queue" => Meaning::Party,
@@ -102,6 +106,11 @@ impl Scrubber {
         self.pseudonyms.iter_mut().for_each(|pseudonyms| pseudonyms.learn_object(name));
     }
 
+    /// Notes the name of a node, which fields such as `to` and `account` may hold, and which stays.
+    pub(crate) fn learn_node(&mut self, name: &str) {
+        self.pseudonyms.iter_mut().for_each(|pseudonyms| pseudonyms.learn_node(name));
+    }
+
     /// Notes an emergency number, which identifies nobody and stays.
     pub(crate) fn learn_emergency(&mut self, number: &str) {
         self.pseudonyms.iter_mut().for_each(|pseudonyms| pseudonyms.learn_emergency(number));
@@ -110,14 +119,15 @@ impl Scrubber {
     pub(crate) fn field(&mut self, key: &str, value: &str) -> String {
         match Meaning::of(key) {
             _ if value.is_empty() => String::new(),
-            // A request may give anything as an id or a method.
-            Meaning::Technical if value.contains('@') => self.text(value),
+            Meaning::OwnId if value.len() == 16 && u64::from_str_radix(value, 16).is_ok() => {
+                value.to_owned()
+            }
             Meaning::Technical => value.to_owned(),
             Meaning::Party => self.party(value),
             Meaning::DisplayName => self.scrub(value, Pseudonyms::display_name),
             Meaning::Identifier => self.scrub(value, |pseudonyms, id| pseudonyms.identifier(id)),
             Meaning::Secret => SECRET.to_owned(),
-            Meaning::Sentence => self.text(value),
+            Meaning::OwnId | Meaning::Sentence => self.text(value),
         }
     }
 

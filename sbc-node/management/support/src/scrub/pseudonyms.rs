@@ -20,7 +20,8 @@ const NAME_BYTES_MIN: usize = 3;
 /// Twelve of these letters have 48 bits, and spell no name.
 const LETTERS: &[u8; 16] = b"bcdfghjkmnpqrstv";
 /// Names that identify nobody, and stay (RFC 3323 §4.1.1.3).
-const IMPERSONAL: [&str; 6] = ["anonymous", "unknown", "unavailable", "restricted", "sbc", "root"];
+const IMPERSONAL: &[&str] =
+    &["sighup", "anonymous", "unknown", "unavailable", "restricted", "sbc", "root"];
 /// Scanners try these names. In a sentence they are ordinary words.
 const COMMON_WORDS: &[&str] =
     &["admin", "call", "calls", "node", "phone", "sip", "test", "the", "trunk", "user"];
@@ -37,6 +38,7 @@ pub(crate) struct Pseudonyms {
     /// The national significant numbers (ITU-T E.164) that were written with a prefix.
     national: HashSet<String>,
     objects: HashSet<String>,
+    nodes: HashSet<String>,
     emergency: HashSet<String>,
 }
 
@@ -49,6 +51,7 @@ impl Pseudonyms {
             first_words: HashSet::new(),
             national: HashSet::new(),
             objects: HashSet::new(),
+            nodes: HashSet::new(),
             emergency: USUAL_EMERGENCY.map(str::to_owned).into(),
         }
     }
@@ -72,6 +75,10 @@ impl Pseudonyms {
 
     pub(super) fn is_object(&self, name: &str) -> bool {
         self.objects.contains(name)
+    }
+
+    pub(super) fn learn_node(&mut self, name: &str) {
+        self.nodes.insert(name.to_lowercase());
     }
 
     pub(super) fn learn_emergency(&mut self, number: &str) {
@@ -113,6 +120,7 @@ impl Pseudonyms {
             || !user.contains(char::is_alphanumeric)
             || IMPERSONAL.contains(&user)
             || self.emergency.contains(user)
+            || self.nodes.contains(user.strip_prefix("node ").unwrap_or(user))
     }
 
     pub(super) fn display_name(&mut self, written: &str) -> String {

@@ -45,7 +45,7 @@ static EMBEDDED: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// The words that follow the name of a secret setting in a change or a problem, and are not its value.
-const NO_VALUES: [&str; 6] = ["added", "changed", "removed", "cannot", "the", "no"];
+const NO_VALUES: [&str; 7] = ["VALUE", "added", "changed", "removed", "cannot", "the", "no"];
 
 /// The values of secrets by their first bytes, because a configuration may have thousands. It has no `Debug`.
 #[derive(Clone, Default)]

@@ -177,8 +177,8 @@ fn replace_token(
     shown: &mut String,
 ) -> usize {
     let whole = token.get_match();
-    let groups = TOKEN.capture_names().flatten().filter(|group| *group != "key");
-    let found = groups.filter_map(|group| Some((group, token.name(group)?))).next();
+    let mut groups = TOKEN.capture_names().flatten().filter(|group| *group != "key");
+    let found = groups.find_map(|group| Some((group, token.name(group)?)));
     let (group, part) = found.unwrap_or(("technical", whole));
     let value = part.as_str();
     let replacement = match group {

@@ -101,6 +101,15 @@ fn numbers_and_names_are_found_in_sentences() {
 }
 
 #[test]
+fn the_ids_of_calls_and_the_names_of_nodes_stay_but_not_the_subject_of_an_alarm() {
+    let mut scrubber = scrubber();
+    scrubber.learn_node("sbc2");
+    let kept = json!({ "id": "1234567890123456", "to": "sbc2", "account": "node sbc2" });
+    assert_eq!(scrubber.json("", &kept), kept);
+    assert_eq!(masked(&scrubber.field("id", "fraud/+4930555100")), "fraud/+49-NUMBER");
+}
+
+#[test]
 fn credentials_go_also_if_personal_data_stays() {
     let mut secrets = Secrets::default();
     secrets.learn("known-MARK");
