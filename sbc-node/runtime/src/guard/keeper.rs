@@ -15,6 +15,8 @@ use sbc_contract::guard::{Ban, BanEvent, BanReason, DICTIONARY_AUTHOR, Guard};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_store::bans::{BanChange, ClusterBan, ClusterBans};
 
+use super::announced::AnnouncedBans;
+
 /// The kernel's timeout for a ban without an end.
 const ENDLESS: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// The time for which the thread sleeps when nothing is due.
@@ -73,6 +75,7 @@ impl Keeper {
             cluster,
             events,
             shared: Arc::clone(&shared),
+            announced: AnnouncedBans::default(),
             lines: (Instant::now(), 0),
         };
         let body = move || {
@@ -159,6 +162,7 @@ struct KeeperThread {
     cluster: Option<ClusterBans>,
     events: EventHub,
     shared: Arc<Shared>,
+    announced: AnnouncedBans,
     /// The start of the current second, and the log lines since then.
     lines: (Instant, u32),
 }
@@ -217,6 +221,7 @@ impl KeeperThread {
                     bans.clear();
                     lifted.clear();
                     let all = self.guard.bans(Instant::now());
+                    self.announced.replace(&all);
                     let all = all.iter().filter_map(|ban| entry(&self.guard, ban)).collect();
                     self.log_refusal(self.kernel.replace(all));
                 }
@@ -241,6 +246,19 @@ impl KeeperThread {
     }
 
     fn added(&mut self, ban: &Ban) {
+        if self.announced.add(ban) {
+            self.announce(ban);
+        }
+        if let (Some(cluster), false) = (&self.cluster, ban.shared) {
+            let left = ban.until.map(|until| until.saturating_duration_since(Instant::now()));
+            let proposed = cluster.propose_ban(ban.net, ban.reason.as_str(), &ban.by, left);
+            if let Err(error) = proposed {
+                tracing::debug!(net = %ban.net, %error, "not shared");
+            }
+        }
+    }
+
+    fn announce(&mut self, ban: &Ban) {
         if let Some(at) = REASONS.iter().position(|r| *r == ban.reason)
             && let Some(cell) = self.shared.added.get(at)
         {
@@ -255,16 +273,11 @@ impl KeeperThread {
                 vec![("reason", ban.reason.as_str().to_owned()), ("by", origin(ban).to_owned())];
             (ban.net.to_string(), details)
         });
-        if let (Some(cluster), false) = (&self.cluster, ban.shared) {
-            let left = ban.until.map(|until| until.saturating_duration_since(Instant::now()));
-            let proposed = cluster.propose_ban(ban.net, ban.reason.as_str(), &ban.by, left);
-            if let Err(error) = proposed {
-                tracing::debug!(net = %ban.net, %error, "not shared");
-            }
-        }
     }
 
     fn removed(&mut self, net: &Cidr, expired: bool, shared: bool) {
+        let is_time_up = self.announced.remove(Instant::now(), net);
+        let expired = expired || (shared && is_time_up);
         self.shared.ended.fetch_add(1, Ordering::Relaxed);
         if self.may_log() {
             tracing::info!(%net, expired, "ban over");

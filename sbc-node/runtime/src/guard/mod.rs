@@ -3,6 +3,7 @@
 //! `sbc_routing::guard` decides what is banned and why; the shards act on it. `keeper.rs` is the
 //! thread that follows the guard, `load.rs` the measurement.
 
+mod announced;
 pub mod keeper;
 mod load;
 
