@@ -1,9 +1,11 @@
 //! `[[notify]]`: the webhooks and syslog servers that receive alarms, the audit log and events.
 
+use std::fs;
 use std::path::PathBuf;
 
 use sbc_base::secret::Secret;
 use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
+use sbc_files::certificate::Details;
 use sbc_http::Url;
 use serde::Deserialize;
 use toml::Spanned;
@@ -194,6 +196,16 @@ fn webhook(cx: &mut Context<'_>, raw: &Notify, url: &Spanned<SecretText>) -> Web
             cx.problem(text.span(), "the text is empty");
         }
     }
+    if let Some(token) = &raw.token {
+        if !token.get_ref().expose().bytes().all(|byte| byte.is_ascii_graphic()) {
+            cx.problem(token.span(), "token has only printable ASCII characters, and no spaces");
+        }
+        // Both would become an Authorization header, and a request may have only one.
+        let parsed = Url::parse(url.get_ref().expose());
+        if parsed.is_ok_and(|url| !url.username().is_empty() || url.password().is_some()) {
+            cx.problem(token.span(), "use either token, or a user and password in url");
+        }
+    }
     WebhookConfig {
         url: url.get_ref().secret(),
         format: raw.format.as_ref().map(|format| *format.get_ref()).unwrap_or_default(),
@@ -223,11 +235,23 @@ fn syslog(cx: &mut Context<'_>, raw: &Notify, address: &Spanned<String>) -> Opti
         Scheme::Tcp => SyslogTransport::Tcp,
         Scheme::Tls => SyslogTransport::Tls {
             ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
-            identity: lookup::client_identity(cx, raw.certificate.as_ref(), raw.key.as_ref()),
+            identity: identity(cx, raw),
         },
     };
     let facility = raw.facility.as_ref().map(|facility| *facility.get_ref()).unwrap_or_default();
     Some(SyslogConfig { host, port, transport, facility })
+}
+
+/// The files of the client's certificate and of its key, which must belong together.
+fn identity(cx: &mut Context<'_>, raw: &Notify) -> Option<(PathBuf, PathBuf)> {
+    let (chain, key) = lookup::client_identity(cx, raw.certificate.as_ref(), raw.key.as_ref())?;
+    // A file that cannot be read has been reported already.
+    if let (Ok(chain), Ok(key)) = (fs::read_to_string(&chain), fs::read_to_string(&key))
+        && let Err(reason) = Details::of_pair(&chain, &key)
+    {
+        cx.problem(span(&raw.key)?, reason);
+    }
+    Some((chain, key))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,6 +336,8 @@ mod tests {
             ("url = \"http://h\"\nkinds = \"call.digit\"", "no kind begins with"),
             ("url = \"http://h\"\nkinds = []", "kinds is empty"),
             ("url = \"http://h\"\ntoken = \"\"", "the text is empty"),
+            ("url = \"http://h\"\ntoken = \"5ec2e7\\n\"", "printable ASCII"),
+            ("url = \"http://u:5ec2e7@h\"\ntoken = \"a\"", "either token, or a user"),
             ("url = \"http://h\"\nfacility = \"local0\"", "for a receiver with syslog"),
             ("syslog = \"udp://u:5ec2e7@h\"", "syslog is"),
             ("syslog = \"udp://h\"\nformat = \"chat\"", "for a receiver with url"),
@@ -322,6 +348,20 @@ mod tests {
         ] {
             let problems = receivers(keys).unwrap_err();
             assert!(problems.contains(problem) && !problems.contains("5ec2e7"), "{problems}");
+        }
+    }
+
+    #[test]
+    fn a_client_certificate_needs_its_own_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, other] =
+            [(); 2].map(|()| rcgen::generate_simple_self_signed(["a".into()]).unwrap());
+        let (chain, key) = (dir.path().join("a.pem"), dir.path().join("a.key"));
+        fs::write(&chain, own.cert.pem()).unwrap();
+        let keys = format!("syslog = \"tls://h\"\ncertificate = {chain:?}\nkey = {key:?}");
+        for (pair, is_accepted) in [(&own, true), (&other, false)] {
+            fs::write(&key, pair.signing_key.serialize_pem()).unwrap();
+            assert_eq!(receivers(&keys).is_ok(), is_accepted);
         }
     }
 
