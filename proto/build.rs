@@ -28,6 +28,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("RestoreBackupRequest.data", "#[serde(skip)]")
         .field_attribute("ExportChunk.data", "#[serde(skip)]")
         .field_attribute("ReadRecordingReply.data", "#[serde(skip)]")
+        .field_attribute("CaptureRecord.local", "#[serde(skip)]")
+        .field_attribute("CaptureRecord.remote", "#[serde(skip)]")
+        .field_attribute("CaptureRecord.data", "#[serde(skip)]")
         // Requests are serialized only for the audit log, which has the length of an import.
         .field_attribute("ImportNumbersRequest.numbers", LENGTH)
         .field_attribute("ImportNumbersRequest.lines", "#[serde(skip)]")

@@ -219,7 +219,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 23] = [
+const REASONS: [UserspaceReason; 24] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -243,6 +243,7 @@ const REASONS: [UserspaceReason; 23] = [
     UserspaceReason::Mtu,
     UserspaceReason::Firewall,
     UserspaceReason::Nat,
+    UserspaceReason::Capture,
 ];
 const KERNEL: u8 = 255;
 

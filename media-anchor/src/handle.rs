@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use media_types::{
-    COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, ProvedHosts,
-    Remote, Side, SideSpec, SourceCheckpoint, StreamKind, Tally,
+    COPY_STREAMS, Capture, Digit, Keys, Latch, Local, MediaError, Processing, Protection,
+    ProvedHosts, Remote, Side, SideSpec, SourceCheckpoint, StreamKind, Tally,
 };
 
 use crate::config::MAX_STREAMS;
@@ -575,6 +575,14 @@ impl Handle {
         entry.side(index, side).ok_or(MediaError::Unknown)?;
         let stream = line(index)?;
         self.try_post(id, Message::Command(Command::Digit { id, stream, side, digit }))
+    }
+
+    /// Begins or changes the capture of a session's packets, or ends it for `None`.
+    pub fn capture(&mut self, id: SessionId, capture: Option<Capture>) {
+        if self.sessions.contains_key(&id) {
+            let capture = capture.map(Box::new);
+            self.post(id, Message::Command(Command::Capture { id, capture }), true);
+        }
     }
 
     /// Whether another call may be transcoded: the workers were busy for at most 80 % of the last

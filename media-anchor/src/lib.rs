@@ -17,6 +17,7 @@
 //! workers.rs     the threads that run codecs
 //! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, processing
 //! record/        the threads that write recordings
+//! capture_mask/  removes DTMF and audio from captured packets
 //! services.rs    prompts, limits and counters of processing, for all threads
 //! address.rs     the addresses on which media ports are opened, with their pools (ports.rs)
 //! links.rs       sessions that are joined inside this node
@@ -32,6 +33,7 @@
 
 mod address;
 mod anchor;
+mod capture_mask;
 mod cells;
 mod clock;
 pub mod config;
@@ -71,6 +73,7 @@ pub mod fuzz {
 
 pub use address::TooManyAddresses;
 pub use anchor::{MediaAnchor, StartError, Totals, UserspacePath};
+pub use capture_mask::{CaptureMask, MaskedPacket, Removal};
 pub use clock::follow_time;
 pub use dormant::{Dormant, SecuredStream};
 pub use engine::{StandbySide, StandbyStream};
@@ -79,8 +82,8 @@ pub use handle::Handle;
 pub use ids::{Component, SessionId};
 pub use media_dsp::load_amr;
 pub use media_types::{
-    InterfaceId, Latch, Local, MediaError, Processing, Protection, Remote, Side, SideSpec,
-    SrtpKeys, StreamKind,
+    CapturedPacket, InterfaceId, Latch, Local, MediaError, PacketDirection, Processing, Protection,
+    Remote, Side, SideSpec, SrtpKeys, StreamKind,
 };
 pub use ports::PortCounts;
 pub use services::ServiceTotals;

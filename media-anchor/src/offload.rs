@@ -220,6 +220,8 @@ pub enum UserspaceReason {
     Dtmf,
     /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
     Tap,
+    /// An operator captures the call's packets.
+    Capture,
     /// The packets get other RTP numbers, and the kernel relay cannot change them, or the next
     /// packet has yet to show by how much.
     Renumber,
@@ -261,6 +263,7 @@ impl UserspaceReason {
             UserspaceReason::Play => "sound",
             UserspaceReason::Dtmf => "digits",
             UserspaceReason::Tap => "recording",
+            UserspaceReason::Capture => "capture",
             UserspaceReason::Renumber => "renumbering",
             UserspaceReason::Keepalive => "keepalive",
             UserspaceReason::Internal => "another call here",

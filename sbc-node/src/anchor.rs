@@ -228,6 +228,10 @@ impl Anchor for ShardAnchor {
         self.handle.send_digit(session(id), index, side, digit)
     }
 
+    fn capture(&mut self, id: MediaId, capture: Option<sbc_contract::Capture>) {
+        self.handle.capture(session(id), capture);
+    }
+
     fn prove_hosts(&mut self, id: MediaId, side: Side, hosts: ProvedHosts) {
         self.handle.prove_hosts(session(id), side, hosts);
     }

@@ -14,6 +14,7 @@ mod border;
 mod bots;
 mod browser_video;
 mod budgets;
+mod captures;
 mod causes;
 mod cdrs;
 mod clocks;

@@ -18,7 +18,7 @@ const PACKETS: u8 = 3;
 
 /// A UDPTL packet with the indicator "no signal" (ITU-T T.38, 7.2 and 9.1). Its sequence number
 /// precedes the first regular one, so that the other machine's packets do not look like repeats.
-const NO_SIGNAL: &[u8] = &[0xff, 0xff, 1, 0, 0, 0];
+pub(super) const NO_SIGNAL: &[u8] = &[0xff, 0xff, 1, 0, 0, 0];
 
 /// A stream whose machines may need a packet.
 pub(super) struct Prompt {

@@ -40,13 +40,18 @@ impl Engine {
         if session.closing || session.shard == NO_SHARD || !self.kernel {
             return;
         }
+        let is_captured = session.capture.is_some();
         let mut requested = false;
         for (index, stream) in (0u8..).zip(session.slots_mut()) {
             let Some(stream) = stream.filter(|stream| !stream.dropped) else { continue };
             let is_signalled = Side::BOTH.iter().all(|side| stream.side(*side).has_remote());
             for (from, component) in DIRECTIONS {
                 let flow_id = FlowId { session: id, stream: index, from, component };
-                let wanted = wanted(stream, flow_id, &offload, insight);
+                let wanted = if is_captured {
+                    Err(UserspaceReason::Capture)
+                } else {
+                    wanted(stream, flow_id, &offload, insight)
+                };
                 if component == Component::Rtp && (is_signalled || install) {
                     let inherited = &mut stream.side_mut(from).inherited;
                     if inherited.is_outdated_by(wanted.as_ref().ok()) {

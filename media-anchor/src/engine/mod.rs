@@ -19,13 +19,16 @@
 //! - `process.rs`, `work/`, `dtmf.rs`: transcoding, DTMF, playback and recording; `timers.rs`: their
 //!   timers; `mos.rs`: MOS
 //! - `sources.rs`, `source/`: the one RTP source that each endpoint hears
-//! - `checks.rs`, `fax.rs`: the packets that the relay originates
+//! - `checks.rs`, `fax.rs`: the packets that the relay originates; `capture.rs`: copies of all packets
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`
 //!   and `flow_state.rs`
 
 mod bundle;
 #[cfg(test)]
 mod call_tests;
+mod capture;
+#[cfg(test)]
+mod capture_tests;
 mod checks;
 mod dtmf;
 mod event_counter;
@@ -77,8 +80,8 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
 use media_types::{
-    Digit, Keys, OwnRtcp, Processing, Protection, ProvedHosts, Remote, Side, SourceCheckpoint,
-    StreamKind,
+    Capture, Digit, Keys, OwnRtcp, Processing, Protection, ProvedHosts, Remote, Side,
+    SourceCheckpoint, StreamKind,
 };
 use slab::Slab;
 
@@ -272,6 +275,11 @@ pub(crate) enum Command {
         stream: u8,
         side: Side,
     },
+    /// Begins, changes or ends the capture of a session.
+    Capture {
+        id: SessionId,
+        capture: Option<Box<Capture>>,
+    },
     DropStream {
         id: SessionId,
         stream: u8,
@@ -386,6 +394,10 @@ pub(crate) struct Engine {
     identity: Option<Identity>,
     /// The sides that wait for keys from a DTLS handshake, or send connectivity checks.
     handshakes: HashSet<(SessionId, u8, Side)>,
+    /// The sessions with a capture.
+    captured: Vec<SessionId>,
+    /// While a captured packet is judged: its decrypted form, once the relay has accepted it.
+    decrypted: Option<Vec<u8>>,
 }
 
 impl Engine {
@@ -416,6 +428,8 @@ impl Engine {
             addresses,
             identity: None,
             handshakes: HashSet::new(),
+            captured: Vec::new(),
+            decrypted: None,
         }
     }
 
@@ -437,6 +451,11 @@ impl Engine {
 
     /// The next action, oldest first.
     pub(crate) fn poll(&mut self) -> Option<Output> {
+        if !self.captured.is_empty()
+            && let Some(Output::Send { by, to, data }) = self.outputs.front()
+        {
+            self.capture_own(*by, *to, data);
+        }
         self.outputs.pop_front()
     }
 
@@ -509,6 +528,7 @@ impl Engine {
                     self.request_key_frame(now, slot, stream, side);
                 }
             }
+            Command::Capture { id, capture } => self.capture(now, id, capture),
             Command::DropStream { id, stream } => self.drop_stream(now, id, stream),
             Command::Close { id } => self.close(now, id),
         }
@@ -529,6 +549,7 @@ impl Engine {
         }
         self.prompt(now);
         self.continue_handshakes(now);
+        self.review_captures(now);
         self.scan(now);
     }
 

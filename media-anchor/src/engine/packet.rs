@@ -31,6 +31,22 @@ impl Engine {
         buffer: &mut [u8],
         len: usize,
     ) -> Verdict {
+        if self.captured.is_empty() {
+            self.judge(now, position, src, buffer, len)
+        } else {
+            self.capture_packet(now, position, src, buffer, len)
+        }
+    }
+
+    /// [`Engine::packet`] without the capture.
+    pub(super) fn judge(
+        &mut self,
+        now: Instant,
+        position: &mut At,
+        src: SocketAddr,
+        buffer: &mut [u8],
+        len: usize,
+    ) -> Verdict {
         let at = *position;
         let Some(stream) = self.stream(at) else { return Verdict::Drop(DropReason::NoPeer) };
         let data = buffer.get(..len).unwrap_or_default();
@@ -98,6 +114,9 @@ impl Engine {
             Judgement::Latched => self.latched(now, at, src),
             Judgement::Probation => return stream.refuse(at, DropReason::Learning),
             Judgement::Stranger => return stream.refuse(at, DropReason::Source),
+        }
+        if let Some(decrypted) = &mut self.decrypted {
+            decrypted.extend(buffer.iter().take(len));
         }
         let Some(header) = header.filter(|_| is_bundled) else {
             return self.accepted(now, at, (header, audio), buffer, len);
@@ -254,6 +273,7 @@ impl Engine {
         if let Some(stream) = self.stream(at) {
             stream.refuse(at, DropReason::Oversize);
         }
+        self.capture_drop(at, DropReason::Oversize);
     }
 
     /// Corrects the counters after a relayed datagram of `len` bytes could not be sent.
@@ -261,6 +281,7 @@ impl Engine {
         if let Some(stream) = self.stream(at) {
             stream.cell.side(at.side).unsent(component, len);
         }
+        self.capture_drop(at, DropReason::Send);
     }
 
     pub(super) fn stream(&mut self, at: At) -> Option<&mut Stream> {

@@ -33,6 +33,9 @@ impl Engine {
             Ok(len) => len,
             Err(reason) => return stream.refuse(at, reason),
         };
+        if let Some(decrypted) = &mut self.decrypted {
+            decrypted.extend(buffer.iter().take(len));
+        }
         // An endpoint that is muted or holds the call may send nothing but reports.
         if stream.shows_life(at.side) {
             session.active_at = now;

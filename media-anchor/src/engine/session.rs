@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use media_crypto::cache::prefetch;
 use media_crypto::ice::Agent;
-use media_types::{Feedback, Latch, ProvedHosts, Remote, Side, StreamKind};
+use media_types::{Capture, Feedback, Latch, ProvedHosts, Remote, Side, StreamKind};
 
 use super::bundle::Bundled;
 use super::event_counter::EventCounter;
@@ -43,6 +43,7 @@ pub(super) struct Session {
     pub(super) had_kernel_flows: bool,
     /// For sides A and B.
     pub(super) proved_hosts: [ProvedHosts; 2],
+    pub(super) capture: Option<Box<Capture>>,
 }
 
 pub(super) struct Stream {
@@ -111,6 +112,7 @@ impl Session {
             closing: false,
             had_kernel_flows: false,
             proved_hosts: Default::default(),
+            capture: None,
         }
     }
 

@@ -87,7 +87,7 @@ impl Bench {
     }
 
     /// A call with both directions in the kernel.
-    fn in_kernel() -> Bench {
+    pub(super) fn in_kernel() -> Bench {
         let mut bench = Bench::call(Latch::Auto);
         bench.talk();
         bench.pass(500);

@@ -4,6 +4,7 @@
 //! The crate has no logic, so the SIP core can use it without sockets.
 
 mod amr;
+mod capture;
 mod error;
 mod processing;
 mod protection;
@@ -16,6 +17,10 @@ use std::net::{IpAddr, SocketAddr};
 use serde::Deserialize;
 
 pub use amr::{AmrBand, AmrFormat};
+pub use capture::{
+    Capture, CaptureContent, CaptureSettings, CaptureSink, CapturedPacket, CapturedStream,
+    PacketDirection,
+};
 pub use error::MediaError;
 pub use processing::{
     AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, PacketTime, Play, PlayMode,

@@ -33,6 +33,7 @@ use crate::alarms;
 use crate::assembly::Assembly;
 use crate::audit::AuditLog;
 use crate::bots::BotGateway;
+use crate::captures::Captures;
 use crate::cdr_search::CdrFinder;
 use crate::certificates::Certificates;
 use crate::component::Components;
@@ -89,6 +90,8 @@ pub struct Context {
     pub archive: Option<Arc<Archive>>,
     /// `None` on a node that keeps no history.
     pub history: Option<History>,
+    /// `None` on a node that keeps no history.
+    pub captures: Option<Arc<Captures>>,
     pub recordings: Arc<Recordings>,
     /// The state that the scripts of all shards share.
     pub scripts: Arc<Shared>,
@@ -141,6 +144,7 @@ impl Context {
             cdrs: node.get()?,
             archive: node.find(),
             history: node.find(),
+            captures: node.find(),
             recordings: node.get()?,
             scripts: node.get()?,
             log: node.get()?,

@@ -20,6 +20,7 @@ mod assembly;
 pub mod audit;
 pub mod bots;
 mod caller_identity;
+pub mod captures;
 pub mod cdr_search;
 pub mod cdrs;
 pub mod certificates;

@@ -17,6 +17,7 @@ use sbc_edge::telemetry::tap::Tap;
 use sbc_edge::transport;
 use sbc_files::time::unix_ms;
 use sbc_runtime::Assembly;
+use sbc_runtime::captures::Captures;
 use sbc_store::registrants::PROBING_SHARD;
 use tokio::sync::mpsc;
 
@@ -77,6 +78,9 @@ fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<Dy
     if let Some(tap) = node.find::<Tap>() {
         machine.sample(tap.share().below());
         machine.sample_proxied(tap.proxied_share().below());
+    }
+    if let Some(captures) = node.find::<Arc<Captures>>() {
+        machine.set_captures(captures);
     }
     Ok(Box::new(machine))
 }

@@ -1,9 +1,9 @@
 //! The list from which the process and the simulation assemble a node.
 
 use sbc_runtime::{
-    Assembly, agreement, audit, cdr_search, cdrs, certificates, connections, guard, history,
-    interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replay,
-    replication, room, route_check, services, standby, switches, users, versions,
+    Assembly, agreement, audit, captures, cdr_search, cdrs, certificates, connections, guard,
+    history, interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload,
+    replay, replication, room, route_check, services, standby, switches, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -47,6 +47,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     simulated("events", telemetry::events),
     real("CDR archive", cdrs::archive),
     real("recordings", recordings::assemble),
+    real("captures", captures::assemble),
     real("guard", guard::assemble),
     real("script", services::script),
     simulated("configuration of the shards", prepare::for_shards),

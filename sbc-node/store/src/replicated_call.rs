@@ -397,6 +397,7 @@ pub(crate) mod tests {
                     has_left_tenant: revision & 4 != 0,
                     queue: transfer_of.map(|_| billing::example_queue()),
                     sms: None,
+                    capture: transfer_of.map(|_| sbc_contract::CaptureContent::Audio),
                     vector: transfer_of.and(billing::example_vector()),
                     identity: transfer_of.map(|_| billing::example_identity()),
                     transfer_of: transfer_of.map(CallId),

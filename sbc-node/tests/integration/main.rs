@@ -5,6 +5,7 @@ mod admin;
 mod applications;
 mod audit;
 mod billing;
+mod captures;
 mod certificates;
 mod common;
 mod database;

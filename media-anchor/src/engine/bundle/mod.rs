@@ -96,6 +96,9 @@ impl Session {
         buffer: &mut [u8],
         mut len: usize,
     ) -> Result<usize, DropReason> {
+        if self.capture.is_some() {
+            return self.seal_and_capture(index, side, component, buffer, len);
+        }
         let own = self.stream_mut(index).ok_or(DropReason::NoPeer)?.side_mut(side);
         if let Some(Bundled { terms, .. }) = own.bundle.as_deref()
             && let Some(id) = terms.mid_extension

@@ -110,6 +110,7 @@ impl StreamContext<'_> {
         if let Some(stream) = self.stream() {
             stream.cell.side(from).drop(reason);
         }
+        self.session.capture_drop(from, reason);
         self.outputs.push_back(Output::Dropped(reason));
     }
 

@@ -65,6 +65,9 @@ const SUBJECT_FIELDS: &[&str] = &[
     "callers",
     "accept_losses",
     "queue",
+    "party",
+    "calls_max",
+    "audio",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
 const SETTING_FIELDS: &[&str] = &[
@@ -125,6 +128,7 @@ pub(crate) fn judge<Q: Serialize, R>(
     let untyped = UntypedRequest {
         name,
         needs: method.needs,
+        hears_audio: (method.hears_audio)(request.get_ref()),
         is_audited: method.is_audited,
         metadata: request.metadata(),
         extensions: request.extensions(),
@@ -138,6 +142,7 @@ pub(crate) fn judge<Q: Serialize, R>(
 struct UntypedRequest<'a> {
     name: (&'a str, &'a str),
     needs: Needs,
+    hears_audio: bool,
     is_audited: bool,
     metadata: &'a MetadataMap,
     extensions: &'a Extensions,
@@ -152,6 +157,8 @@ fn verdict(entrance: Entrance, context: &Context, request: &UntypedRequest<'_>) 
         Some(Actor { account: None, .. }) => {
             Some("the caller is not a member of the cluster".to_owned())
         }
+        Some(_) | None if request.hears_audio => missing_right(entrance, request.needs, metadata)
+            .or_else(|| missing_right(entrance, Needs::Recordings, metadata)),
         Some(_) | None => missing_right(entrance, request.needs, metadata),
     };
     let refusal =

@@ -65,7 +65,7 @@ fn hangup_outcome(reply: &pb::HangupReply) -> ChangeOutcome {
     }
 }
 
-fn call_id(id: &str) -> Result<CallId, Status> {
+pub(crate) fn call_id(id: &str) -> Result<CallId, Status> {
     id.parse().map_err(|_| Status::invalid_argument(format!("{id:?} is not a call id")))
 }
 
@@ -113,7 +113,7 @@ fn record(action: RecordingAction, by: &str) -> Result<Control, Status> {
     Ok(Control::Record { action, by: by.into() })
 }
 
-fn refused(obstacle: Obstacle) -> Status {
+pub(crate) fn refused(obstacle: Obstacle) -> Status {
     let text = obstacle.to_string();
     match obstacle {
         Obstacle::Unknown => Status::not_found(text),
@@ -124,6 +124,8 @@ fn refused(obstacle: Obstacle) -> Status {
         | Obstacle::Unreadable
         | Obstacle::Unrecordable(_)
         | Obstacle::NotRecorded
+        | Obstacle::Uncapturable(_)
+        | Obstacle::NotCaptured
         | Obstacle::RecordingRequired => Status::failed_precondition(text),
         Obstacle::NoMajority => Status::unavailable(text),
         Obstacle::Target | Obstacle::Keys => Status::invalid_argument(text),
@@ -284,6 +286,17 @@ async fn apply(
     change: Control,
 ) -> Result<pb::ChangeCallReply, Status> {
     let id = call_id(&request.id)?;
+    control_call(context, id, change).await.map_err(refused)?;
+    tracing::info!(call = %id, action = request.action, "a call was changed through the API");
+    Ok(pb::ChangeCallReply {})
+}
+
+/// Changes a call on whichever shard of this node has it.
+pub(crate) async fn control_call(
+    context: &Context,
+    id: CallId,
+    change: Control,
+) -> Result<(), Obstacle> {
     let answers =
         context.shards.ask(move |core, now, anchor| core.control(now, anchor, id, &change)).await;
     let answers = answers.into_iter().map(|(_, answer)| answer);
@@ -291,13 +304,7 @@ async fn apply(
         Err(Obstacle::Unknown) => other,
         one => one,
     });
-    match result.unwrap_or(Err(Obstacle::Unknown)) {
-        Ok(()) => {
-            tracing::info!(call = %id, action = request.action, "a call was changed through the API");
-            Ok(pb::ChangeCallReply {})
-        }
-        Err(obstacle) => Err(refused(obstacle)),
-    }
+    result.unwrap_or(Err(Obstacle::Unknown))
 }
 
 pub(crate) async fn start(
@@ -515,6 +522,7 @@ async fn own_change(
     let has_phone = [share.caller, share.callee].contains(&Party::Own);
     let change = match control(&context, &request)? {
         Control::Prompt(..) => return Err(no_prompts()),
+        Control::Capture(_) => return Err(Status::permission_denied("this is for the operator")),
         change @ (Control::Hold | Control::Resume) if has_phone => change,
         _ if share.is_shared => {
             return Err(Status::permission_denied(

@@ -15,6 +15,7 @@ mod bans;
 mod blocking;
 mod callee;
 mod calls;
+mod captures;
 mod cdrs;
 mod certificates;
 mod change;

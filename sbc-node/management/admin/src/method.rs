@@ -30,18 +30,31 @@ pub(crate) struct Method<Q, R> {
     pub(crate) needs: Needs,
     pub(crate) is_audited: bool,
     pub(crate) only_asks: fn(&Q) -> bool,
+    pub(crate) hears_audio: fn(&Q) -> bool,
     pub(crate) outcome: ReadOutcome<R>,
     pub(crate) reach: Reach<Q, R>,
 }
 
 impl<Q, R> Method<Q, R> {
     fn audited(needs: Needs, outcome: ReadOutcome<R>, reach: Reach<Q, R>) -> Self {
-        Method { needs, is_audited: true, only_asks: |_| false, outcome, reach }
+        Method {
+            needs,
+            is_audited: true,
+            only_asks: |_| false,
+            hears_audio: |_| false,
+            outcome,
+            reach,
+        }
     }
 
     /// Requests that name no new state only ask for the present one. They are audited only if refused.
     pub(crate) fn only_asks_if(self, only_asks: fn(&Q) -> bool) -> Self {
         Method { only_asks, ..self }
+    }
+
+    /// Requests for the audio of calls need the right to hear recordings, besides the method's role.
+    pub(crate) fn hears_audio_if(self, hears_audio: fn(&Q) -> bool) -> Self {
+        Method { hears_audio, ..self }
     }
 }
 

@@ -18,6 +18,7 @@ use sbc_proto::admin::v1::accounts_server::AccountsServer;
 use sbc_proto::admin::v1::backup_server::BackupServer;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
+use sbc_proto::admin::v1::captures_server::CapturesServer;
 use sbc_proto::admin::v1::cdrs_server::CdrsServer;
 use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
@@ -186,6 +187,7 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
                 .max_decoding_message_size(crate::entries::MESSAGE_BYTES_MAX),
         )
         .add_service(CallsServer::new(api.clone()))
+        .add_service(CapturesServer::new(api.clone()))
         .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))

@@ -83,6 +83,9 @@ pub(super) enum Command {
     /// List and control active calls, and search past calls.
     #[command(subcommand)]
     Calls(Calls),
+    /// Capture the media of calls. `calls export` saves a capture for Wireshark.
+    #[command(subcommand, alias = "captures")]
+    Capture(super::capture::Capture),
     /// Call detail records.
     #[command(subcommand, alias = "cdrs")]
     Cdr(Cdr),

@@ -9,6 +9,7 @@ use clap::ValueEnum;
 use sbc_base::printable;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
+use sbc_proto::admin::v1::captures_client::CapturesClient;
 use sbc_proto::admin::v1::export_client::ExportClient;
 use sbc_record::CallRecord;
 use tonic::transport::Channel;
@@ -29,7 +30,7 @@ pub(super) struct Export {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Format {
-    /// The SIP messages, for Wireshark and sngrep.
+    /// The SIP messages for Wireshark and sngrep, with the media if the call was captured.
     Pcap,
     /// An explanation of the call, and its SIP messages.
     Text,
@@ -64,6 +65,9 @@ pub(super) async fn search(channel: Channel, request: pb::SearchCallsRequest) ->
 
 pub(super) async fn call(channel: Channel, Export { id, format, to }: Export) -> Done {
     let format = match format {
+        Format::Pcap if is_captured(channel.clone(), &id).await => {
+            return capture(channel, id, &to).await;
+        }
         Format::Pcap => "pcap".to_owned(),
         Format::Text => "text".to_owned(),
         Format::Wav => return recordings(channel, id, &to).await,
@@ -74,6 +78,19 @@ pub(super) async fn call(channel: Channel, Export { id, format, to }: Export) ->
     file.write(&chunk.data)?;
     file.keep();
     check_gaps(&chunk.gaps)
+}
+
+/// A node that cannot answer, such as one of an earlier release, has no capture to export.
+async fn is_captured(channel: Channel, id: &str) -> bool {
+    let request = pb::ListCapturesRequest { id: id.to_owned() };
+    let list = client!(CapturesClient, channel).list(request).await;
+    !id.is_empty() && list.is_ok_and(|list| !list.into_inner().parts.is_empty())
+}
+
+async fn capture(channel: Channel, id: String, folder: &Path) -> Done {
+    let request = pb::ExportCaptureRequest { id, audio: true };
+    let chunks = client!(CapturesClient, channel).export(request).await?.into_inner();
+    check_gaps(&save(chunks, folder).await?)
 }
 
 /// Saves the parts that can be had, and then names the others.
@@ -98,8 +115,15 @@ async fn recordings(channel: Channel, id: String, folder: &Path) -> Done {
 }
 
 async fn recording(channel: Channel, request: pb::ExportRecordingRequest, folder: &Path) -> Done {
-    let mut chunks =
-        client!(ExportClient, channel).recording(request).await.map_err(failure)?.into_inner();
+    let chunks = client!(ExportClient, channel).recording(request).await.map_err(failure)?;
+    save(chunks.into_inner(), folder).await.map(drop)
+}
+
+/// Saves a file that comes in chunks, and returns the gaps that its first chunk names.
+async fn save(
+    mut chunks: tonic::Streaming<pb::ExportChunk>,
+    folder: &Path,
+) -> Result<Vec<String>, Failure> {
     let head = chunks.message().await?.unwrap_or_default();
     let mut file = NewFile::create(folder, &head.name)?;
     file.write(&head.data)?;
@@ -107,7 +131,7 @@ async fn recording(channel: Channel, request: pb::ExportRecordingRequest, folder
         file.write(&chunk.data)?;
     }
     file.keep();
-    Ok(())
+    Ok(head.gaps)
 }
 
 /// A file that is removed again unless it is kept, so that no half of one stays behind.

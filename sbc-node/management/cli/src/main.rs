@@ -15,6 +15,7 @@ mod args;
 mod backup;
 mod bans;
 mod call;
+mod capture;
 mod cdr;
 mod certificates;
 mod change;

@@ -80,6 +80,7 @@ pub(super) async fn run(args: Args) -> Done {
         }
         Command::Audit { filter, period } => history::audit(channel, period, filter, json).await,
         Command::Calls(command) => calls(channel, command, json).await,
+        Command::Capture(command) => super::capture::run(channel, command, json).await,
         Command::Cdr(command) => super::cdr::run(channel, command).await,
         Command::Erase(erase) => super::erase::run(channel, erase, json).await,
         Command::Trunks(command) => trunks(channel, command, json).await,

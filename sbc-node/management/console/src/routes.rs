@@ -20,9 +20,9 @@ use crate::pages::edit::trunk::Trunk;
 use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
-    self, accounts, alarms, bans, call, charts, configuration, document, erase, export, live,
-    nodes, numbers, overview, quality, queue_report, queue_setup, queues, registrations, routing,
-    search, trunk_list, trunks, users, versions,
+    self, accounts, alarms, bans, call, capture, charts, configuration, document, erase, export,
+    live, nodes, numbers, overview, quality, queue_report, queue_setup, queues, registrations,
+    routing, search, trunk_list, trunks, users, versions,
 };
 use crate::role::Role::{Administer, Operate, View};
 use crate::show::address::CELLS;
@@ -60,10 +60,12 @@ fn table() -> Vec<Route> {
         ("/export/queues/{table}", Everybody(View), get(export::queues)),
         // The node checks the right `recordings`, and audits a refusal too.
         ("/export/recordings/{id}/{part}", Everybody(View), get(export::recording)),
+        ("/export/captures/{id}/{content}", Operators(View), get(export::capture)),
         ("/logout", Everybody(View), post(login::sign_out)),
         ("/{*unknown}", Everybody(View), get(pages::not_found)),
         ("/change/call", Everybody(Operate), post(live::change)),
         ("/change/agent", Everybody(Operate), post(queues::change)),
+        ("/change/capture", Operators(Operate), post(capture::change)),
         ("/change/trunk", Operators(Operate), post(trunks::change)),
         ("/change/registration", Everybody(Operate), post(registrations::remove)),
         ("/change/ban", Operators(Operate), post(bans::lift)),

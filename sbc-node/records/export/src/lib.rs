@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `pcap` | the messages of a call for Wireshark and sngrep |
+//! | `pcapng` | the same with the captured media of the call |
 //! | `rungs` | a ladder with its retransmissions folded, also for the console and `sbcctl` |
 //! | `text` | the messages of a call for people |
 //! | `sheet` | CSV that is safe in a spreadsheet |
@@ -11,6 +12,7 @@
 
 mod pages;
 pub mod pcap;
+pub mod pcapng;
 pub mod peers;
 pub mod queues;
 pub mod rungs;

@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use sbc_proto::admin::v1 as pb;
 
 const MAGIC_MICROSECONDS: u32 = 0xa1b2_c3d4;
-const SNAP_BYTES: u32 = 262_144;
-const LINKTYPE_ETHERNET: u32 = 1;
+pub(crate) const SNAP_BYTES: u32 = 262_144;
+pub(crate) const LINKTYPE_ETHERNET: u32 = 1;
 const ETHERTYPE_IPV4: u16 = 0x0800;
 const ETHERTYPE_IPV6: u16 = 0x86dd;
 const PROTOCOL_UDP: u8 = 17;
@@ -29,7 +29,7 @@ pub fn capture(ladder: &[pb::TraceEvent]) -> Option<Vec<u8>> {
     let header = [MAGIC_MICROSECONDS, 4 << 16 | 2, 0, 0, SNAP_BYTES, LINKTYPE_ETHERNET];
     let mut file = header.map(u32::to_le_bytes).concat();
     for event in messages {
-        let frame = frame(event);
+        let (frame, _) = frame(ends(event), &event.message, event.message.len());
         let bytes = frame.len() as u64;
         for field in [event.at_ms / 1_000, event.at_ms % 1_000 * 1_000, bytes, bytes] {
             file.extend(u32::try_from(field).unwrap_or(u32::MAX).to_le_bytes());
@@ -40,7 +40,7 @@ pub fn capture(ladder: &[pb::TraceEvent]) -> Option<Vec<u8>> {
 }
 
 /// The source and the destination of a message. An address that is not known is the unspecified one.
-fn ends(event: &pb::TraceEvent) -> (SocketAddr, SocketAddr) {
+pub(crate) fn ends(event: &pb::TraceEvent) -> (SocketAddr, SocketAddr) {
     let parse = |text: &str| {
         let address: SocketAddr = text.parse().ok()?;
         Some(SocketAddr::new(address.ip().to_canonical(), address.port()))
@@ -54,10 +54,16 @@ fn ends(event: &pb::TraceEvent) -> (SocketAddr, SocketAddr) {
     if event.inbound { (remote, local) } else { (local, remote) }
 }
 
-fn frame(event: &pb::TraceEvent) -> Vec<u8> {
-    let (from, to) = ends(event);
-    let payload = event.message.get(..PAYLOAD_BYTES_MAX).unwrap_or(&event.message);
-    let udp_bytes = UDP_HEADER_BYTES + payload.len();
+/// The frame of a datagram of `len` bytes that begins with `payload`, and the length of the whole frame.
+pub(crate) fn frame(
+    (from, to): (SocketAddr, SocketAddr),
+    payload: &[u8],
+    len: usize,
+) -> (Vec<u8>, usize) {
+    let len = len.min(PAYLOAD_BYTES_MAX);
+    let payload = payload.get(..len).unwrap_or(payload);
+    let missing_bytes = len - payload.len();
+    let udp_bytes = UDP_HEADER_BYTES + len;
     let (ethertype, mut ip, addresses) = match (from.ip(), to.ip()) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let addresses = [source.octets(), destination.octets()].concat();
@@ -78,7 +84,9 @@ fn frame(event: &pb::TraceEvent) -> Vec<u8> {
         sum => udp(sum),
     });
     // No MAC address is known.
-    [&[0; 12][..], &ethertype.to_be_bytes(), &ip].concat()
+    let frame = [&[0; 12][..], &ethertype.to_be_bytes(), &ip].concat();
+    let whole_bytes = frame.len() + missing_bytes;
+    (frame, whole_bytes)
 }
 
 /// RFC 791 §3.1.

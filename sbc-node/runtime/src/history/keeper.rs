@@ -1,6 +1,7 @@
 //! The thread that writes history. It reads new CDRs, decides which ladders are kept, and does the
 //! jobs of the other threads.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -208,12 +209,13 @@ impl Keeper {
     fn end_calls(&self, records: &[Record<'_>]) {
         let Some(share) = self.shared.config.ladders else { return };
         let now_ms = unix_ms();
+        let captured: HashSet<CallId> = self.shared.captured.lock().iter().copied().collect();
         for parsed in records {
             let record = parsed.cdr();
             let Ok(call) = record.call.parse() else {
                 continue;
             };
-            let is_kept = is_kept(call, parsed, share);
+            let is_kept = is_kept(call, parsed, share) || captured.contains(&call);
             let mut own = self.shared.own.lock();
             if !is_kept {
                 own.close(now_ms, call);

@@ -13,6 +13,7 @@ pub mod events;
 mod keeper;
 mod ladders;
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ const JOBS_MAX: usize = 256;
 /// Memory for the messages of this node's calls in progress, and for those of other nodes.
 const OWN_LADDER_BYTES: usize = 64 << 20;
 const HELD_LADDER_BYTES: usize = 64 << 20;
+/// The most captured calls that are remembered until their CDR. A call that moves away never has one here.
+const CAPTURED_MAX: usize = 1_024;
 /// A lag behind the CDRs below this is normal, and is reported as 0.
 const USUAL_DELAY_MS: u64 = 2_000;
 /// A lag above this raises an alarm.
@@ -73,6 +76,8 @@ struct Shared {
     own: Mutex<Ladders>,
     /// The ladders of other nodes' calls in progress, in case these nodes die.
     held: Mutex<Ladders>,
+    /// The latest calls with a media capture, whose ladders are stored in any case.
+    captured: Mutex<VecDeque<CallId>>,
     /// The reasons why writing and copying fail.
     problems: Mutex<Vec<String>>,
     copy_problem: Mutex<Option<String>>,
@@ -124,6 +129,7 @@ impl Shared {
             config,
             own: Mutex::new(Ladders::new(OWN_LADDER_BYTES)),
             held: Mutex::new(Ladders::new(HELD_LADDER_BYTES)),
+            captured: Mutex::default(),
             problems: Mutex::default(),
             copy_problem: Mutex::default(),
             no_room: AtomicBool::new(false),
@@ -251,6 +257,19 @@ impl History {
             0..USUAL_DELAY_MS => 0,
             behind_ms => behind_ms,
         }
+    }
+
+    /// Stores the ladder of a call when it ends, even if the call has no fault. Does not wait.
+    pub(crate) fn keep_ladder(&self, call: CallId) {
+        let mut captured = self.shared.captured.lock();
+        if captured.len() >= CAPTURED_MAX {
+            captured.pop_front();
+        }
+        captured.push_back(call);
+    }
+
+    pub(crate) fn has_no_room(&self) -> bool {
+        self.shared.no_room.load(Ordering::Relaxed)
     }
 
     /// While this is set, nothing is stored, as on a full disk.

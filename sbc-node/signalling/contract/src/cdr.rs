@@ -341,6 +341,8 @@ pub struct Billing {
     pub vector: Option<Arc<ChargingVector>>,
     /// `None` unless the call was verified, signed or screened, or has an asserted caller.
     pub identity: Option<Box<CdrIdentity>>,
+    /// The call's media is captured.
+    pub capture: Option<media_types::CaptureContent>,
 }
 
 impl Billing {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::media::Side;
 use crate::registrar::AmbiguousUser;
-use crate::{DtmfDigits, RecordingAction, RecordingFailure};
+use crate::{CaptureContent, CaptureRefusal, DtmfDigits, RecordingAction, RecordingFailure};
 
 /// The maximum number of DTMF digits that are collected or sent at once.
 pub const DIGITS_MAX: usize = 32;
@@ -31,6 +31,8 @@ pub enum Control {
     Prompt(Side, Prompt),
     /// Starts, pauses, resumes or stops the recording. `by` names who asks, for the event.
     Record { action: RecordingAction, by: Box<str> },
+    /// Begins the capture of the media, or ends it for `None`. The call need not be answered yet.
+    Capture(Option<CaptureContent>),
 }
 
 /// An application's command for the audio of one side.
@@ -77,6 +79,10 @@ pub enum Obstacle {
     NotRecorded,
     #[error("the call must be recorded: its recording can be paused, but not stopped")]
     RecordingRequired,
+    #[error("the call cannot be captured: {0}")]
+    Uncapturable(#[from] CaptureRefusal),
+    #[error("the call is not being captured")]
+    NotCaptured,
 }
 
 /// A call to start for a user.

@@ -18,6 +18,7 @@
 //! | `cdr.rs` | the CDR of a call that is over |
 //! | `proxied.rs` | the key of the proxy, and its reports |
 //! | `recording.rs` | recordings of calls |
+//! | `capture.rs` | the interface to the node's media captures |
 //! | `refused_request.rs` | a refused request that leaves no CDR |
 //! | `media_report.rs` | DTMF, playback and quality of a call |
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
@@ -28,6 +29,7 @@
 //! | `watch.rs` | reports to the components beside the core, and their orders |
 
 pub mod call_id;
+mod capture;
 mod cdr;
 mod census;
 pub mod charging_vector;
@@ -72,6 +74,7 @@ pub use sbc_sip::{digest, redact, sdp, sip, text};
 pub use sbc_transaction as transaction;
 pub use sbc_transaction::{dialog, ids, stun};
 
+pub use capture::*;
 pub use cdr::*;
 pub use census::*;
 pub use clock::*;

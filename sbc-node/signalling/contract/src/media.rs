@@ -264,6 +264,9 @@ pub trait Anchor: Any {
         Err(MediaError::Unknown)
     }
 
+    /// Begins or changes the capture of a session's packets, or ends it for `None`.
+    fn capture(&mut self, _id: MediaId, _capture: Option<media_types::Capture>) {}
+
     /// Sets the hosts whose keepalives may latch the streams of a side.
     fn prove_hosts(&mut self, _id: MediaId, _side: Side, _hosts: ProvedHosts) {}
 

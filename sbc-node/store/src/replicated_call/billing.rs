@@ -7,7 +7,7 @@ use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::net::Transport;
 use sbc_contract::passport::Signature;
 use sbc_contract::queues::{CallRef, InheritedPosition, QueueEntry, QueueOutcome};
-use sbc_contract::{Billing, CdrIdentity};
+use sbc_contract::{Billing, CaptureContent, CdrIdentity};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, Stored, address_in, address_out, fields};
@@ -36,6 +36,7 @@ fields! {
         nas: address_out(billing.nas.map(|ip| (ip, 0).into())),
         transfer_of: billing.transfer_of.map_or(0, |call| call.0),
         fields: billing.fields.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect(),
+        captures_audio: billing.capture.map(|content| content == CaptureContent::Audio),
         ..Default::default()
     }
     read(stored) {
@@ -46,6 +47,9 @@ fields! {
         nas: address_in(&stored.nas, "address for RADIUS").ok().flatten().map(|nas| nas.ip()),
         transfer_of: Some(CallId(stored.transfer_of)).filter(|call| call.0 != 0),
         fields: take(&mut stored.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
+        capture: stored.captures_audio.map(|has_audio| {
+            if has_audio { CaptureContent::Audio } else { CaptureContent::Headers }
+        }),
         // These are not replicated.
         skipped_trunks: Box::default(),
         contacts: Box::default(),

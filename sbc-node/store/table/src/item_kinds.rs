@@ -77,6 +77,9 @@ kinds! {
     BOT_CALLS = left_out("bot/call/").at_most(150_000);
     BOT_DELEGATIONS = left_out("bot/delegation/").at_most(20_000);
     BOT_UPDATES = left_out("bot/update/").at_most(20_000);
+    /// Standing orders for media captures, and the calls that each node has captured for each of them.
+    CAPTURE_ORDERS = left_out("capture/order/").at_most(20);
+    CAPTURE_TALLIES = left_out("capture/tally/");
     CDR_BUNDLES = left_out("cdr/bundle/");
     HELD_CDRS = left_out("cdr/held/");
     CLOUD_REPORTS = left_out("cloud/node/");

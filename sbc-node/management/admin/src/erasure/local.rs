@@ -67,18 +67,38 @@ pub(super) async fn erase_recordings(
     context: Arc<Context>,
     request: pb::EraseLocalRequest,
 ) -> Result<pb::NodeErasure, Status> {
-    let Some(store) = context.recordings.keeper.store() else { return Ok(Default::default()) };
+    let mut report = erase_captures(&context, &request).await?;
+    let Some(store) = context.recordings.keeper.store() else { return Ok(report) };
     let files = request.calls.iter().flat_map(|call| &call.files);
     let named = files.filter_map(|file| file.parse().ok()).collect();
     let calls = request.calls.into_iter().map(|call| call.id).collect();
     let erased = store.erase(calls, named, request.dry_run).await;
     let problem = erased.error.map(|error| format!("cannot delete its recordings: {error}"));
-    Ok(pb::NodeErasure {
-        files: erased.files,
-        objects: erased.objects,
-        problems: Vec::from_iter(problem),
-        ..Default::default()
-    })
+    report.files += erased.files;
+    report.objects = erased.objects;
+    report.problems.extend(problem);
+    Ok(report)
+}
+
+/// Deletes the media captures of the calls and of the number, and withdraws the standing orders for it.
+async fn erase_captures(
+    context: &Context,
+    request: &pb::EraseLocalRequest,
+) -> Result<pb::NodeErasure, Status> {
+    let mut report = pb::NodeErasure::default();
+    let Some(captures) = context.captures.clone() else { return Ok(report) };
+    let (number, dry_run) = (parse(&request.number)?, request.dry_run);
+    if !dry_run && let Err(error) = captures.orders.erase(&number).await {
+        report.problems.push(format!("cannot withdraw an order for captures: {error}"));
+    }
+    let calls = request.calls.iter().map(|call| call.id.clone()).collect();
+    let erased =
+        tokio::task::spawn_blocking(move || captures.erase(&number, &calls, dry_run)).await;
+    match erased.map_err(std::io::Error::other).flatten() {
+        Ok(files) => report.files = files,
+        Err(error) => report.problems.push(format!("cannot delete its captures: {error}")),
+    }
+    Ok(report)
 }
 
 pub(super) async fn erase_history(

@@ -3,7 +3,7 @@
 //! One node leads three steps, and `local.rs` does each of them on every node:
 //!
 //! 1. Find the calls. One node may have the CDR of a call, and another its messages or recordings.
-//! 2. Delete their recordings.
+//! 2. Delete their recordings and media captures.
 //! 3. Erase the history, the stored messages and the waiting SMS.
 //!
 //! Each step may be repeated, so the remedy for every failure is to run the erasure again. No error

@@ -101,7 +101,7 @@ async fn call_for(login: Login, request: pb::ExportCallRequest) -> Result<pb::Ex
 }
 
 /// The reasons why a ladder may lack messages.
-fn gaps(coverage: pb::Coverage) -> Vec<String> {
+pub(crate) fn gaps(coverage: pb::Coverage) -> Vec<String> {
     let missing = coverage.missing.iter();
     let missing =
         missing.map(|node| format!("node {} was not searched: {}", node.node, node.reason));
@@ -110,7 +110,7 @@ fn gaps(coverage: pb::Coverage) -> Vec<String> {
 }
 
 /// The name of a call's files, which is safe in a header and in any file system.
-fn file_stem(call: &str) -> String {
+pub(crate) fn file_stem(call: &str) -> String {
     format!("call-{}", call.replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
 }
 

@@ -12,8 +12,8 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::words::CallAction;
 use sbc_record::{Disposition, ShownCall, Side, story};
 
-use super::calls;
 use super::record::{self, party_link, trunk_link};
+use super::{calls, capture};
 use crate::ask::rpc;
 use crate::context::{Frame, RequestContext, SharedContext};
 use crate::role::Role;
@@ -27,9 +27,10 @@ use crate::show::{address, respond, words};
 pub(crate) async fn show(context: SharedContext, Path(id): Path<String>) -> Response {
     let ask = &context.ask;
     let past = pb::PastCallRequest { id: id.clone(), ..Default::default() };
-    let (live, past) = tokio::join!(
+    let (live, past, parts) = tokio::join!(
         ask.each(rpc!(CallsClient.show(pb::ShowCallRequest { id: id.clone() }))),
-        ask.history(rpc!(HistoryClient.call(past)))
+        ask.history(rpc!(HistoryClient.call(past))),
+        capture::parts(ask, &id)
     );
     let mut past = past.unwrap_or_default();
     if past.record.is_empty() {
@@ -39,7 +40,11 @@ pub(crate) async fn show(context: SharedContext, Path(id): Path<String>) -> Resp
                 let request = pb::PastCallRequest { id: id.clone(), ..Default::default() };
                 past = ask.one(node, rpc!(HistoryClient.call(request))).await.unwrap_or_default();
             }
-            return respond(StatusCode::OK, &live_page(&context, node, call, &past.ladder));
+            let capture = capture::Card::new(&context, &id, parts, true);
+            return respond(
+                StatusCode::OK,
+                &live_page(&context, node, call, &past.ladder, capture),
+            );
         }
         // The CDR files may reach further back than the history, and get a call slightly earlier.
         let request = pb::ExplainCallRequest { id: id.clone() };
@@ -48,7 +53,10 @@ pub(crate) async fn show(context: SharedContext, Path(id): Path<String>) -> Resp
         (past.record, past.internal_peers) = (found.record, found.internal_peers);
     }
     match sbc_export::peers::shown_call(&past.record, &past.internal_peers) {
-        Some(record) => respond(StatusCode::OK, &past_page(&context, &record, &past)),
+        Some(record) => {
+            let capture = capture::Card::new(&context, &record.call, parts, false);
+            respond(StatusCode::OK, &past_page(&context, &record, &past, capture))
+        }
         None => {
             let note = Note::new(Tone::Warn, text("No node has a call ") + code(id) + ".")
                 .advice(prose("It may have ended a moment ago, or be older than `history.days`."));
@@ -72,6 +80,7 @@ struct PastPage {
     facts: Facts,
     ladder: Ladder,
     media: Table,
+    capture: Option<capture::Card>,
     /// The address below which the call is downloaded.
     export: String,
     recordings: Table,
@@ -82,7 +91,12 @@ struct PastPage {
     fields: Facts,
 }
 
-fn past_page(context: &RequestContext, record: &ShownCall, past: &pb::PastCallReply) -> PastPage {
+fn past_page(
+    context: &RequestContext,
+    record: &ShownCall,
+    past: &pb::PastCallReply,
+    capture: Option<capture::Card>,
+) -> PastPage {
     let time = |at: Option<Utc>| at.map(|at| Time::exact(at.0).into()).unwrap_or_default();
     let title = title(&record.from, &record.dialled);
     let files = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
@@ -93,6 +107,7 @@ fn past_page(context: &RequestContext, record: &ShownCall, past: &pb::PastCallRe
         facts: record::facts(context, record),
         ladder: record::ladder(record, &past.ladder),
         media: record::media(record),
+        capture,
         export: address::call_export(&record.call),
         recordings: record::recordings(record),
         files: files.map(|(part, _)| address::recording(&record.call, part)).collect(),
@@ -155,6 +170,7 @@ struct LivePage<'a> {
     legs: Table,
     ladder: Ladder,
     media: Table,
+    capture: Option<capture::Card>,
 }
 
 fn live_page<'a>(
@@ -162,6 +178,7 @@ fn live_page<'a>(
     node: &'a str,
     reply: &pb::ShowCallReply,
     events: &[pb::TraceEvent],
+    capture: Option<capture::Card>,
 ) -> LivePage<'a> {
     let call = reply.summary.clone().unwrap_or_default();
     let is_up = call.answered_ms > 0;
@@ -223,6 +240,7 @@ fn live_page<'a>(
         legs,
         ladder: Ladder::new(events, trunk_at),
         media: live_media(&reply.streams, call.wait().is_some()),
+        capture,
         id: call.id,
     }
 }

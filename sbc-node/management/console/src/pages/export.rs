@@ -1,4 +1,4 @@
-//! Downloads: a call, a search, a report, a recording, a backup. The node makes each file, checks the person's
+//! Downloads: a call, a search, a report, a recording, a capture, a backup. The node makes each file, checks the person's
 //! right and writes the audit entry.
 
 use std::time::Duration;
@@ -12,6 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_client::BackupClient;
+use sbc_proto::admin::v1::captures_client::CapturesClient;
 use sbc_proto::admin::v1::export_client::ExportClient;
 use serde::Deserialize;
 use tonic::{Status, Streaming};
@@ -40,6 +41,17 @@ pub(crate) async fn call(
     let request = pb::ExportCallRequest { id, format };
     match context.ask.patiently(rpc!(ExportClient.call(request)), BEGIN_WITHIN).await {
         Ok(file) => attachment(&file.name, media_type, file.data.into()),
+        Err(status) => refusal(&context, &status),
+    }
+}
+
+pub(crate) async fn capture(
+    context: SharedContext,
+    Path((id, content)): Path<(String, String)>,
+) -> Response {
+    let request = pb::ExportCaptureRequest { id, audio: content == "audio" };
+    match begin(&context, rpc!(CapturesClient.export(request))).await {
+        Ok((head, body)) => attachment(&head.name, "application/x-pcapng", body),
         Err(status) => refusal(&context, &status),
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod alarms;
 pub(crate) mod bans;
 pub(crate) mod call;
 mod calls;
+pub(crate) mod capture;
 pub(crate) mod charts;
 pub(crate) mod configuration;
 pub(crate) mod document;

@@ -26,6 +26,11 @@ pub(crate) fn call_export(id: &str) -> String {
     format!("/export/calls/{}", encode(id))
 }
 
+/// The address below which a media capture is downloaded as `/headers` or `/audio`.
+pub(crate) fn capture(id: &str) -> String {
+    format!("/export/captures/{}", encode(id))
+}
+
 /// `part` is the position in `recordings` of the CDR, from 1.
 pub(crate) fn recording(id: &str, part: usize) -> String {
     format!("/export/recordings/{}/{part}", encode(id))

@@ -2,6 +2,7 @@
 
 mod access;
 mod browser;
+mod captures;
 mod changes;
 mod exports;
 mod fake;

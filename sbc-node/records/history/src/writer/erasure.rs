@@ -195,7 +195,8 @@ fn without_number(number: &PersonalNumber, entry: pb::AuditEntry) -> Option<pb::
 
 /// Whether a field of an audit entry's subject may be a person. `ring_s=20` is not the extension 20.
 fn names_a_party(field: &str) -> bool {
-    matches!(field, "name" | "user" | "aor" | "from" | "to") || field.starts_with("forward")
+    matches!(field, "name" | "user" | "aor" | "from" | "to" | "party")
+        || field.starts_with("forward")
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use super::owner::Owner;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::contract::{
-    AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, EndCause, EndedBy, Refused,
-    ReplicatedCall, ReplicatedSetup, TAKEOVERS_MAX, Written,
+    AttemptCause, Billing, CaptureContent, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, EndCause,
+    EndedBy, Refused, ReplicatedCall, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
 use crate::media::Side;
 use crate::passport::Signature;
@@ -181,11 +181,17 @@ impl Facts {
         self.billing.is_picked_up = true;
     }
 
-    /// The call goes on as it was billed before a redirection. The fields of the script and the
-    /// signatures stay.
+    /// The call goes on as it was billed before a redirection. The fields of the script, the
+    /// signatures and the capture stay.
     pub(crate) fn redirection_ended(&mut self, before: Billing) {
         let fields = std::mem::take(&mut self.billing.fields);
-        self.billing = Billing { fields, identity: self.billing.identity.take(), ..before };
+        let capture = self.billing.capture;
+        self.billing =
+            Billing { fields, identity: self.billing.identity.take(), capture, ..before };
+    }
+
+    pub(crate) fn capture_changed(&mut self, content: Option<CaptureContent>) {
+        self.billing.capture = content;
     }
 
     pub(crate) fn signature_sent(&mut self, signature: Signature) {

@@ -3,6 +3,7 @@
 //! Each operation has a file of its own in the other folders of `b2bua`, and adds its methods there.
 //! `calls/call.rs` puts the parts together.
 
+mod capture;
 mod exchange;
 mod facts;
 mod failure;
@@ -24,6 +25,7 @@ mod signing;
 mod silence;
 mod transfer;
 
+pub(crate) use capture::*;
 pub(crate) use exchange::*;
 pub(crate) use facts::*;
 pub(crate) use failure::*;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use smallvec::SmallVec;
 
 use crate::call::{
-    CallAccount, CallKey, CallRecording, CallTimer, ConnectedIdentity, Exchanges, Facts,
-    FraudEntry, Leg, MediaWait, OwedPrack, Phase, Replica, Services, Silence, slot,
+    CallAccount, CallCapture, CallKey, CallRecording, CallTimer, ConnectedIdentity, Exchanges,
+    Facts, FraudEntry, Leg, MediaWait, OwedPrack, Phase, Replica, Services, Silence, slot,
 };
 use crate::dialogs::UserAgent;
 use crate::env::Cx;
@@ -35,6 +35,7 @@ pub(super) struct Call {
     pub(super) a: Leg,
     pub(super) media: Media,
     pub(super) recordings: CallRecording,
+    pub(super) capture: CallCapture,
     pub(super) exchanges: Exchanges,
     /// One timer for all deadlines of the dialogs and exchanges, and its time.
     timer: Option<(Instant, TimerKey)>,
@@ -74,6 +75,7 @@ impl Call {
             a,
             media: Media::new(MediaId(key.id.0)),
             recordings: CallRecording::default(),
+            capture: CallCapture::default(),
             exchanges: Exchanges::default(),
             timer: None,
             owed_prack: None,

@@ -34,7 +34,9 @@ impl Call {
     }
 
     fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
-        self.may_be_controlled(cx)?;
+        if !matches!(control, Control::Capture(_)) {
+            self.may_be_controlled(cx)?;
+        }
         let is_busy = self.view().is_changing();
         match control {
             Control::Prompt(..) if !self.media.is_open() => Err(Obstacle::Unanchored),
@@ -44,6 +46,7 @@ impl Call {
                 self.process_media(cx);
                 self.with_services(|services, call| services.prompt(cx, call, *side, prompt))
             }
+            Control::Capture(content) => self.control_capture(cx, *content),
             Control::Record { action, by } => {
                 self.with_recording(|recording, call| recording.control(cx, call, *action, by))
             }

@@ -97,6 +97,9 @@ impl Call {
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
         self.follow_services(cx);
+        if self.may_be_captured(cx) {
+            self.follow_capture(cx, hasher);
+        }
         last_record::release_if_done(&mut self.bridge(), cx);
 
         if self.bridge().replicator().needs_write(cx, hasher) {

@@ -240,6 +240,7 @@ impl Call {
             first_node: None,
             takeovers: Vec::new(),
             silent_since_ms: None,
+            capture: None,
             ..billing
         };
         (self.facts.dialled().into(), billing)

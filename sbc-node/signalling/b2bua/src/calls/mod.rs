@@ -7,6 +7,7 @@ mod acceptance;
 mod adopt;
 mod bye;
 mod call;
+mod capture;
 
 mod control;
 mod dialling;

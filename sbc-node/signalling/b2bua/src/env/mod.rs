@@ -191,6 +191,8 @@ pub struct Env {
     pub script: Option<Box<dyn Script>>,
     pub tracer: Tracer,
     pub watches: Watches,
+    /// `None` on a node that cannot store captures.
+    pub captures: Option<Arc<dyn crate::contract::CaptureRegistry>>,
     /// The services of calls; `None` while one of their hooks runs. Only `service/list.rs` knows the type, because
     /// the hooks take types that are built on this one.
     pub services: Option<Box<dyn Any + Send>>,

@@ -21,6 +21,7 @@
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
 //! | `settings.rs`, `protections.rs`, `formats.rs`, `processing.rs` | the relay's settings, and when it gets them |
+//! | `capture.rs` | the formats and keys with which a capture reads the streams |
 //! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 //! | `media.rs` | the state of all these |
 
@@ -30,6 +31,7 @@ pub(super) mod answer;
 pub(super) mod bandwidth;
 mod bit_rates;
 pub(super) mod bundle;
+pub(super) mod capture;
 pub(super) mod demand;
 mod direct;
 mod directions;

@@ -38,6 +38,8 @@ pub struct FakeAnchor {
     pub log: Vec<String>,
     /// The DTMF digits that were written into the audio.
     pub digits: Vec<(StreamSide, char)>,
+    /// The last settings of each session that has been captured; `None` once that has been stopped.
+    pub captures: BTreeMap<MediaId, Option<media_types::CaptureSettings>>,
     /// See [`FakeAnchor::stateless`].
     pub is_stateless: bool,
 }
@@ -100,6 +102,7 @@ impl Default for FakeAnchor {
             msrp: None,
             log: Vec::new(),
             digits: Vec::new(),
+            captures: BTreeMap::new(),
             is_stateless: false,
         }
     }
@@ -168,6 +171,10 @@ impl FakeAnchor {
 }
 
 impl Anchor for FakeAnchor {
+    fn capture(&mut self, id: MediaId, capture: Option<media_types::Capture>) {
+        self.captures.insert(id, capture.map(|capture| (*capture.settings).clone()));
+    }
+
     fn msrp_terms(&self) -> Option<super::MsrpTerms> {
         let fingerprint = super::Fingerprint::of(b"the certificate for MSRP");
         self.msrp.as_ref().map(|_| super::MsrpTerms {

@@ -85,6 +85,7 @@ impl Core {
             script: None,
             tracer: Default::default(),
             watches: Default::default(),
+            captures: None,
             services: None,
             stats: Stats::default(),
             bugs: Default::default(),
@@ -125,6 +126,11 @@ impl Core {
     /// is below this number. 0 traces none, the largest number all.
     pub fn sample(&mut self, below: u64) {
         self.env.tracer.sample_below = below;
+    }
+
+    /// Lets operators and their standing orders capture the media of calls.
+    pub fn set_captures(&mut self, registry: Arc<dyn crate::contract::CaptureRegistry>) {
+        self.env.captures = Some(registry);
     }
 
     /// Sets this shard's index and the number of shards. The default is a single shard.

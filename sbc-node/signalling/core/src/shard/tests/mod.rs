@@ -19,6 +19,7 @@ mod callbacks;
 mod caller_id;
 mod callers;
 mod candidates;
+mod captures;
 mod causes;
 mod centre;
 mod charging_vector;
