@@ -100,7 +100,10 @@ fn streams(pcap: &Pcap) -> Streams {
     for row in pcap.fields("rtp && !(frame.comment contains \"dropped: \")", &fields) {
         let [from, to, node, sequence, payload] = row.try_into().expect("five fields");
         let byte = |at| u8::from_str_radix(&payload[at..at + 2], 16).expect("hexadecimal digits");
-        let packet = (sequence.parse().expect("a number"), (0..payload.len()).step_by(2).map(byte).collect());
+        let packet = (
+            sequence.parse().expect("a number"),
+            (0..payload.len()).step_by(2).map(byte).collect(),
+        );
         streams.entry(([from, to], node)).or_default().push(packet);
     }
     streams
@@ -135,14 +138,18 @@ fn assert_intact(pcap: &Pcap, dir: &Path) {
 
 /// The number of streams in Wireshark's analysis, which tells them apart by their SSRCs too.
 fn analysed_streams(pcap: &Pcap) -> usize {
-    let table = run(Command::new("tshark").args(["-n", "-q", "-z", "rtp,streams", "-r"]).arg(&pcap.file));
+    let table =
+        run(Command::new("tshark").args(["-n", "-q", "-z", "rtp,streams", "-r"]).arg(&pcap.file));
     table.lines().filter(|line| line.contains("g711A")).count()
 }
 
 fn assert_no_keys(pcap: &Pcap) {
     let attributes = pcap.fields("sdp", &["sdp.media_attr"]).concat().join(",");
     let keys: Vec<&str> = attributes.split("inline:").skip(1).collect();
-    assert!(!keys.is_empty() && keys.iter().all(|key| key.starts_with(&"x".repeat(40))), "{keys:?}");
+    assert!(
+        !keys.is_empty() && keys.iter().all(|key| key.starts_with(&"x".repeat(40))),
+        "{keys:?}"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Media captures on a standalone node: the rights that they need, their audit, and standing orders.
+//! Media captures on a standalone node: their rights, their audit, their SIP messages, and standing orders.
 
 use sbc_console::{RECORDINGS_KEY, ROLE_KEY};
 use sbc_kit::eventually;
@@ -8,11 +8,11 @@ use tokio::runtime::Runtime;
 use tonic::{Code, Request};
 
 use crate::admin::channel;
-use crate::process::Node;
+use crate::process::{Node, Phone};
 
 fn node_with_history() -> Node {
     let node = Node::start();
-    node.edit(|text| text + "[history]\n");
+    node.edit(|text| text + "[history]\nladders = 0.0\n");
     node.restarted()
 }
 
@@ -43,7 +43,10 @@ fn audio_needs_the_right_for_recordings_besides_the_role() {
             let errors = [
                 client.start(by(rights, start)).await.unwrap_err(),
                 client.order(by(rights, order)).await.unwrap_err(),
-                client.export(by(rights, pb::ExportCaptureRequest { id, audio })).await.unwrap_err(),
+                client
+                    .export(by(rights, pb::ExportCaptureRequest { id, audio }))
+                    .await
+                    .unwrap_err(),
             ];
             let passes = errors.map(|error| error.code() != Code::PermissionDenied);
             assert_eq!(passes, [may_capture, may_capture, may_export], "{rights:?} {audio}");
@@ -65,4 +68,22 @@ fn an_order_is_audited_outlasts_a_restart_and_is_erased_with_its_number() {
     node.order("erase anna");
     assert_eq!(orders(), serde_json::json!([]));
     assert!(!node.ctl("audit").to_string().contains("anna"));
+}
+
+#[test]
+fn the_history_keeps_the_messages_of_a_captured_call_without_a_fault() {
+    let node = node_with_history();
+    let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
+    node.order("capture next --trunk pbx");
+    let call = caller.call_with(&callee, node.inside, "captured");
+    caller.send(node.inside, &caller.in_dialog("BYE", &call.invite, &call.answered, 2));
+    callee.answer(&callee.receive("BYE "), 200, "OK", false);
+    node.wait_cdrs(1);
+
+    // Only stored messages outlast the process.
+    let node = node.restarted();
+    let id = node.ctl("capture list")["parts"][0]["call"].as_str().unwrap().to_owned();
+    node.order(&format!("calls export {id} --to {}", node.path("").display()));
+    let file = std::fs::read(node.path(&format!("call-{id}.pcapng"))).unwrap();
+    assert!(String::from_utf8_lossy(&file).contains("BYE sip:"));
 }

@@ -294,11 +294,12 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), capture).unwrap();
         let mut tshark = Command::new("tshark");
-        tshark.args("-n -T fields -E separator=| -Y rtp&&!srtp&&!_ws.malformed -r".split(' '));
+        tshark.args("-n -T fields -E separator=| -Y rtp&&!_ws.malformed -r".split(' '));
         let fields = "frame.interface_name ip.src udp.length rtp.seq rtp.payload frame.comment";
         tshark.arg(file.path()).args(fields.split(' ').flat_map(|field| ["-e", field]));
         let output = tshark.output().ok()?;
-        Some(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+        let rows = String::from_utf8_lossy(&output.stdout).replace("<MISSING>", "");
+        Some(rows.lines().map(str::to_owned).collect())
     }
 
     #[test]
