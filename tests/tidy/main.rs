@@ -128,6 +128,26 @@ fn only_sbc_skip_reports_a_skipped_test() {
     report(&bad);
 }
 
+/// By default an interval of tokio repeats every tick that it has missed. After a machine was paused for a
+/// day, a task that runs every 5 s would run 17,280 times in a row.
+#[test]
+fn every_interval_of_a_node_chooses_its_missed_tick_behaviour() {
+    let mut bad = Vec::new();
+    // `sbcctl` sends audio frames by an interval, which has to catch up.
+    for path in files("rs").iter().filter(|p| !is_test(p) && !p.ends_with("cli/src/call.rs")) {
+        let text = read(path);
+        let lines = Vec::from_iter(shipped(&text).lines());
+        for (n, pair) in lines.windows(2).enumerate() {
+            let marks = ["= interval(", "= interval_at(", "time::interval(", "time::interval_at("];
+            let is_interval = marks.iter().any(|mark| pair[0].contains(mark));
+            if is_interval && !pair[1].contains("set_missed_tick_behavior") {
+                bad.push(format!("{}:{}: call set_missed_tick_behavior", path.display(), n + 1));
+            }
+        }
+    }
+    report(&bad);
+}
+
 /// Core crates get time and randomness as arguments, and use no sockets and no runtime.
 #[test]
 fn the_core_has_no_clock_no_socket_no_runtime() {

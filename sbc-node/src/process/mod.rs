@@ -336,6 +336,7 @@ async fn stop(context: &Context, kind: Stop) {
 /// Waits for the last files of recordings, so that their CDRs get the digests.
 async fn finish_recordings(context: &Context, until: Instant) {
     let mut look = tokio::time::interval(Duration::from_millis(50));
+    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     look.tick().await;
     loop {
         let is_done = context.anchor.service_totals().recordings_open == 0;

@@ -70,6 +70,7 @@ impl Systemd {
     pub(super) async fn feed(self, context: Arc<Context>) {
         let Some(watchdog) = self.watchdog else { return };
         let mut ticks = tokio::time::interval(watchdog / 2);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             match context.shards.stuck().await {

@@ -136,6 +136,7 @@ async fn top(
     tokio::spawn(async move {
         let mut before = Figures::now(&context).await;
         let mut ticks = tokio::time::interval(interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         ticks.tick().await;
         loop {
             tokio::select! {

@@ -145,6 +145,7 @@ impl Certificates {
     /// Uses renewed certificates and OCSP responses until the process ends.
     async fn follow_files(self: Arc<Self>) {
         let mut tick = tokio::time::interval(REFRESH_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
             let own = Arc::clone(&self);

@@ -41,6 +41,7 @@ impl Replication {
                 return false;
             }
             let mut look = tokio::time::interval(LOOK_EVERY);
+            look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             while !drained(&self.handle) {
                 // The calls are better off silent at another node than ended here.
                 if let Some(cloud) = self.cloud().filter(|_| Instant::now() >= hurry_at) {
@@ -56,6 +57,7 @@ impl Replication {
     /// Waits until [`Replication::move_away`] has a chance, because a majority or another node is back.
     pub async fn await_successor(&self) {
         let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A majority that is back needs this time to find the nodes that have died meanwhile.
         let sure_after = self.timing.handover + DECLARED_WITHIN;
         let mut missed_at = Instant::now();
@@ -73,6 +75,7 @@ impl Replication {
         let until = Instant::now() + self.timing.handover + VOTE_GIVEN_UP_WITHIN;
         let has_witness = self.handle.read(|tables| tables.members().any(|(_, it)| it.witness));
         let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.is_vote_needed().await {
             if !has_witness || Instant::now() >= until {
                 tracing::warn!(
@@ -134,6 +137,7 @@ impl Replication {
     async fn hand_leadership_on(&self, successor: NodeId) {
         let until = Instant::now() + HAND_ON;
         let mut look = tokio::time::interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         if self.handle.status().core.is_leader {
             self.handle.transfer_leader(successor);
         }

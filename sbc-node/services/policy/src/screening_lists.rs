@@ -100,6 +100,7 @@ impl Lists {
     /// Keeps all lists up to date until the process ends.
     pub async fn watch(&'static self) {
         let mut tick = tokio::time::interval(LOOK_EVERY);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
             if let Err(error) = tokio::task::spawn_blocking(|| self.refresh(Instant::now())).await {

@@ -150,6 +150,7 @@ pub fn alarms() -> Vec<Alarm> {
 /// Keeps all decks up to date until the process ends.
 pub async fn watch() {
     let mut tick = tokio::time::interval(LOOK_EVERY);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         for (key, source, deck) in due() {

@@ -234,6 +234,7 @@ pub fn alarms() -> Vec<Alarm> {
 /// Keeps all lists up to date until the process ends.
 pub async fn watch() {
     let mut tick = tokio::time::interval(LOOK_EVERY);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         let lists: Vec<_> = all().iter().filter_map(Weak::upgrade).collect();

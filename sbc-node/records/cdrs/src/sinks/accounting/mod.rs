@@ -262,6 +262,7 @@ impl Accountant {
 
     async fn send_interims(&self, shards: &Shards, every: Duration) {
         let mut ticks = interval(every);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         ticks.tick().await;
         loop {
             ticks.tick().await;
