@@ -59,6 +59,7 @@ pub mod switches;
 pub mod text_credit;
 pub mod texts;
 pub mod timers;
+pub mod trunk_series;
 pub mod users;
 pub mod versions;
 

@@ -3,7 +3,7 @@
 use sbc_runtime::{
     Assembly, agreement, audit, cdr_search, cdrs, certificates, connections, guard, history,
     interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replay,
-    replication, room, route_check, services, standby, switches, users, versions,
+    replication, room, route_check, services, standby, switches, trunk_series, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -76,6 +76,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     simulated("XMPP", sbc_xmpp::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
+    real("metrics of removed trunks", trunk_series::assemble),
     real("room for the log", room::assemble),
     real("certificates", certificates::assemble),
     real("switches", switches::assemble),

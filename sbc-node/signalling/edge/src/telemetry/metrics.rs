@@ -19,6 +19,7 @@ use prometheus_client::registry::Registry;
 use sbc_base::metrics::{Kind, Sample, Source, samples};
 use sbc_contract::{Cdr, EndedBy, LegAudio, MISSING_AUDIO_MOS, Proxied};
 
+use super::trunk_family::{TrunkFamily, TrunkLabels};
 use super::trunk_metrics::TrunkMetrics;
 
 /// The labels of a finished call. Each has a limited number of values.
@@ -32,12 +33,24 @@ struct CallLabels {
     cause: &'static str,
 }
 
+impl TrunkLabels for CallLabels {
+    fn trunks(&self) -> impl Iterator<Item = &str> {
+        [&*self.trunk_a, &*self.trunk_b].into_iter()
+    }
+}
+
 /// The labels of an INVITE through the proxy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ProxiedLabels {
     trunk_a: Arc<str>,
     trunk_b: Arc<str>,
     class: &'static str,
+}
+
+impl TrunkLabels for ProxiedLabels {
+    fn trunks(&self) -> impl Iterator<Item = &str> {
+        [&*self.trunk_a, &*self.trunk_b].into_iter()
+    }
 }
 
 /// The encryption of a leg's media.
@@ -52,6 +65,12 @@ struct AudioFrom {
     trunk: String,
 }
 
+impl TrunkLabels for AudioFrom {
+    fn trunks(&self) -> impl Iterator<Item = &str> {
+        [&*self.trunk].into_iter()
+    }
+}
+
 /// The label of an exemplar: the trace of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Traced {
@@ -61,14 +80,14 @@ struct Traced {
 /// Counters of finished calls.
 #[derive(Debug)]
 pub struct CallMetrics {
-    outcomes: Family<CallLabels, Counter>,
-    proxied: Family<ProxiedLabels, Counter>,
+    outcomes: TrunkFamily<CallLabels, Counter>,
+    proxied: TrunkFamily<ProxiedLabels, Counter>,
     legs: Family<Encrypted, Counter>,
     setup_seconds: HistogramWithExemplars<Traced>,
     duration_seconds: Histogram,
     trunks: TrunkMetrics,
-    mos: Family<AudioFrom, Histogram, fn() -> Histogram>,
-    missing_audio: Family<AudioFrom, Counter>,
+    mos: TrunkFamily<AudioFrom, Histogram>,
+    missing_audio: TrunkFamily<AudioFrom, Counter>,
     /// The MOS values of calls in progress.
     pub scores: super::audio_events::TrunkMos,
 }
@@ -78,14 +97,14 @@ impl Default for CallMetrics {
         let setup = [0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
         let duration = [1.0, 5.0, 15.0, 60.0, 180.0, 600.0, 1_800.0, 3_600.0, 14_400.0];
         CallMetrics {
-            outcomes: Family::default(),
-            proxied: Family::default(),
+            outcomes: TrunkFamily::default(),
+            proxied: TrunkFamily::default(),
             legs: Family::default(),
             setup_seconds: HistogramWithExemplars::new(setup.into_iter()),
             duration_seconds: Histogram::new(duration),
             trunks: TrunkMetrics::default(),
-            mos: Family::new_with_constructor(|| Histogram::new([2.0, 2.6, 3.1, 3.6, 4.0, 4.3])),
-            missing_audio: Family::default(),
+            mos: TrunkFamily::new(|| Histogram::new([2.0, 2.6, 3.1, 3.6, 4.0, 4.3])),
+            missing_audio: TrunkFamily::default(),
             scores: Default::default(),
         }
     }
@@ -95,6 +114,15 @@ impl CallMetrics {
     /// The counters of one trunk, by the names of their metrics.
     pub fn of_trunk(&self, trunk: &Arc<str>) -> [(&'static str, f64); 4] {
         self.trunks.of(trunk)
+    }
+
+    /// Deletes the series of all other trunks.
+    pub fn retain_trunks(&self, is_known: impl Fn(&str) -> bool) {
+        self.outcomes.retain_trunks(&is_known);
+        self.proxied.retain_trunks(&is_known);
+        self.trunks.retain_trunks(&is_known);
+        self.mos.retain_trunks(&is_known);
+        self.missing_audio.retain_trunks(&is_known);
     }
 
     fn count_audio(&self, cdr: &Cdr) {
@@ -203,10 +231,10 @@ impl Metrics {
             /// Time that the cloud took to move a virtual IP group to this node.
             histogram "sbc_cluster_cloud_move_seconds" = move_seconds;
             /// Finished call attempts.
-            counter "sbc_call_outcomes" {trunk_a, trunk_b, class, ended_by, cause} = calls.outcomes;
+            counter "sbc_call_outcomes" {trunk_a, trunk_b, class, ended_by, cause} = calls.outcomes.family;
             /// Initial INVITEs through the stateful proxy, by final response. `trunk_b` is the
             /// responding trunk, or empty if the proxy responded.
-            counter "sbc_proxy_outcomes" {trunk_a, trunk_b, class} = calls.proxied;
+            counter "sbc_proxy_outcomes" {trunk_a, trunk_b, class} = calls.proxied.family;
             /// Legs of answered calls that have ended, by how their first stream was encrypted:
             /// `none`, `sdes`, `dtls` or `end-to-end`.
             counter "sbc_call_legs" {encryption} = calls.legs;
@@ -217,21 +245,21 @@ impl Metrics {
             histogram "sbc_call_duration_seconds" = calls.duration_seconds;
             /// Outbound attempts on a trunk, counted when the call ends. A call counts on each
             /// trunk that it tried.
-            counter "sbc_trunk_attempts" {trunk} = calls.trunks.attempts;
+            counter "sbc_trunk_attempts" {trunk} = calls.trunks.attempts.family;
             /// Attempts that the trunk answered. Divided by all attempts, this is its ASR.
-            counter "sbc_trunk_answered" {trunk} = calls.trunks.answered;
+            counter "sbc_trunk_answered" {trunk} = calls.trunks.answered.family;
             /// Attempts that were answered, busy, declined, not picked up or cancelled. Divided by all
             /// attempts, this is the trunk's NER.
-            counter "sbc_trunk_effective" {trunk} = calls.trunks.effective;
+            counter "sbc_trunk_effective" {trunk} = calls.trunks.effective.family;
             /// Total talk time of the calls that the trunk answered.
-            counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
+            counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds.family;
             /// PDD: time from INVITE to first ringing or answer, by outbound trunk.
-            histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
+            histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds.family;
             /// Mean MOS of the audio from each leg, counted when an answered call ends. Missing
             /// audio counts as 1.
-            histogram "sbc_call_mos" {trunk} = calls.mos;
+            histogram "sbc_call_mos" {trunk} = calls.mos.family;
             /// Legs from which no audio arrived, counted when an answered call ends.
-            counter "sbc_call_missing_audio" {trunk} = calls.missing_audio;
+            counter "sbc_call_missing_audio" {trunk} = calls.missing_audio.family;
         }
         let sources = Sources::default();
         registry.register_collector(Box::new(sources.clone()));
@@ -392,6 +420,34 @@ impl Source for ProcessSource {
 mod tests {
     use super::super::shard_stats::{ShardMetrics, ShardStats};
     use super::*;
+
+    #[test]
+    fn the_series_of_a_removed_trunk_are_deleted_and_the_others_keep_their_counts() {
+        let calls = CallMetrics::default();
+        let metrics = Metrics::new(&calls);
+        let call_to = |trunk: &str| {
+            let mut call = sbc_contract::fixtures::cdr(1);
+            call.attempts[0].trunk = trunk.into();
+            call.b = Some(sbc_contract::CdrLeg { trunk: trunk.into(), ..Default::default() });
+            calls.ended(&call, None);
+        };
+        let lines_of = |trunk: &str| {
+            let text = metrics.text();
+            let lines = text.lines().filter(|line| line.contains(&format!("\"{trunk}\"")));
+            std::collections::BTreeSet::from_iter(lines.map(str::to_owned))
+        };
+        call_to("kept");
+        // A trunk of the same name may be added and removed again.
+        for _ in 0..2 {
+            call_to("removed");
+            let kept = lines_of("kept");
+            assert!(!kept.is_empty());
+            assert_eq!(lines_of("removed").len(), kept.len());
+            calls.retain_trunks(|name| name != "removed");
+            assert_eq!(lines_of("removed").first(), None);
+            assert_eq!(lines_of("kept"), kept);
+        }
+    }
 
     #[test]
     fn every_source_shows_in_the_text_once_described() {

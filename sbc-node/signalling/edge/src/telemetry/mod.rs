@@ -28,4 +28,5 @@ mod span_source;
 mod spans;
 pub mod tap;
 pub mod trace;
+mod trunk_family;
 mod trunk_metrics;

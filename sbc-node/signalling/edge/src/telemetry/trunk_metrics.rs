@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use sbc_base::metrics::number;
 use sbc_contract::{AttemptCause, Cdr, CdrAttempt};
+
+use super::trunk_family::{TrunkFamily, TrunkLabels};
 
 const DELAY_SECONDS: [f64; 9] = [0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 8.0, 15.0];
 
@@ -20,24 +21,30 @@ pub(super) struct Trunk {
     trunk: Arc<str>,
 }
 
+impl TrunkLabels for Trunk {
+    fn trunks(&self) -> impl Iterator<Item = &str> {
+        [&*self.trunk].into_iter()
+    }
+}
+
 /// `metrics.rs` names and describes these.
 #[derive(Debug)]
 pub(super) struct TrunkMetrics {
-    pub(super) attempts: Family<Trunk, Counter>,
-    pub(super) answered: Family<Trunk, Counter>,
-    pub(super) effective: Family<Trunk, Counter>,
-    pub(super) talked_seconds: Family<Trunk, Counter<f64, AtomicU64>>,
-    pub(super) delay_seconds: Family<Trunk, Histogram>,
+    pub(super) attempts: TrunkFamily<Trunk, Counter>,
+    pub(super) answered: TrunkFamily<Trunk, Counter>,
+    pub(super) effective: TrunkFamily<Trunk, Counter>,
+    pub(super) talked_seconds: TrunkFamily<Trunk, Counter<f64, AtomicU64>>,
+    pub(super) delay_seconds: TrunkFamily<Trunk, Histogram>,
 }
 
 impl Default for TrunkMetrics {
     fn default() -> Self {
         TrunkMetrics {
-            attempts: Family::default(),
-            answered: Family::default(),
-            effective: Family::default(),
-            talked_seconds: Family::default(),
-            delay_seconds: Family::new_with_constructor(|| Histogram::new(DELAY_SECONDS)),
+            attempts: TrunkFamily::default(),
+            answered: TrunkFamily::default(),
+            effective: TrunkFamily::default(),
+            talked_seconds: TrunkFamily::default(),
+            delay_seconds: TrunkFamily::new(|| Histogram::new(DELAY_SECONDS)),
         }
     }
 }
@@ -46,16 +53,25 @@ impl TrunkMetrics {
     /// Makes no series for a trunk that has had no calls.
     pub(super) fn of(&self, trunk: &Arc<str>) -> [(&'static str, f64); 4] {
         let trunk = Trunk { trunk: Arc::clone(trunk) };
-        let count = |family: &Family<Trunk, Counter>| {
-            family.get(&trunk).map_or(0.0, |counter| number(counter.get()))
+        let count = |metric: &TrunkFamily<Trunk, Counter>| {
+            metric.family.get(&trunk).map_or(0.0, |counter| number(counter.get()))
         };
-        let talked = self.talked_seconds.get(&trunk).map_or(0.0, |counter| counter.get());
+        let talked = self.talked_seconds.family.get(&trunk).map_or(0.0, |counter| counter.get());
         [
             ("sbc_trunk_attempts", count(&self.attempts)),
             ("sbc_trunk_answered", count(&self.answered)),
             ("sbc_trunk_effective", count(&self.effective)),
             ("sbc_trunk_talked_seconds", talked),
         ]
+    }
+
+    pub(super) fn retain_trunks(&self, is_known: &impl Fn(&str) -> bool) {
+        let TrunkMetrics { attempts, answered, effective, talked_seconds, delay_seconds } = self;
+        for counter in [attempts, answered, effective] {
+            counter.retain_trunks(is_known);
+        }
+        talked_seconds.retain_trunks(is_known);
+        delay_seconds.retain_trunks(is_known);
     }
 
     pub(super) fn ended(&self, cdr: &Cdr) {
