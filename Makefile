@@ -121,6 +121,12 @@ soak: deps ## 100,000 calls with losses, abandoned calls and malformed requests;
 	SBC_BIN=$(CURDIR)/target/release SOAK_CALLS=100000 SOAK_RATE=170 $(CACHED) debug cargo test --workspace --test e2e soak -- --nocapture
 	SBC_BIN=$(CURDIR)/target/release FLOOD_SECONDS=90 cargo test --workspace --test e2e floods -- --nocapture --test-threads=1
 
+.PHONY: test-long-run
+test-long-run: ## three nodes live through 90 days on a clock that jumps, as root (LONG_RUN_DAYS, LONG_RUN_PHONES)
+	@tests/scripts/deps.sh long-run
+	$(CACHED) debug cargo build --workspace --bins --test long_run
+	cargo test --workspace --test long_run -- --nocapture
+
 faults: ## the fault matrix of the cluster (FAULTS_CALLS, FAULTS_SIZES, FAULTS), then random faults (FAULTS_SEED)
 	@tests/scripts/deps.sh faults
 	$(CACHED) release cargo build --release -p sbc-node -p sbcctl --bins

@@ -13,6 +13,7 @@
 #   test         all that `make test` needs, from Debian, PyPI, npm and conda-forge
 #   all          all that `make test-all` needs
 #   faults       the tools of `make test`, and those of bots
+#   long-run     the certificate authority and name server of `make test-long-run`
 #   interconnect   the peers of `make test-interconnect`
 #   kubernetes   only a Kubernetes API server and Helm, from conda-forge
 #   kubelets     those, kubectl, and a container runtime
@@ -57,6 +58,7 @@ run) want=("${calls[@]}") ;;
 run-browser) want=("${calls[@]}" "${phones[@]}" python3-pip) ;;
 run-bot) want=("${calls[@]}" python3-websockets) ;;
 pgo) want=("${calls[@]}" "llvm-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')") ;;
+long-run) want=(iproute2 nftables pebble bind9) ;;
 interconnect) want=("${interconnect[@]}") ;;
 kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc

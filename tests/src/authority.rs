@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use sbc_kit::certificates::{self, for_names};
 use serde_json::json;
@@ -48,6 +49,7 @@ const ZONE: &str = "$TTL 5
 ns A 10.1.0.10
 gate A 10.1.0.10
 sbc A 10.1.0.100
+node A 10.1.0.11
 _acme-challenge.alias CNAME delegated
 ";
 
@@ -95,6 +97,30 @@ fn write(dir: &Path, name: &str, text: &str) {
 impl Authority {
     /// Starts both servers in a namespace that has their address.
     pub fn start(ns: &str, dir: &Path, life: Duration, needs_binding: bool) -> Authority {
+        Authority::start_as(ns, dir, life, needs_binding, &[])
+    }
+
+    /// Like [`Authority::start`] on another clock: Pebble follows it through `variables`, each as
+    /// `NAME=value`, and the client checks certificates by it.
+    pub fn start_on_clock(
+        ns: &str,
+        dir: &Path,
+        life: Duration,
+        variables: &[String],
+        clock: Arc<dyn TimeProvider>,
+    ) -> Authority {
+        let mut authority = Authority::start_as(ns, dir, life, false, variables);
+        Arc::make_mut(&mut authority.client).time_provider = clock;
+        authority
+    }
+
+    fn start_as(
+        ns: &str,
+        dir: &Path,
+        life: Duration,
+        needs_binding: bool,
+        variables: &[String],
+    ) -> Authority {
         prepare(dir);
         let conf = NAMED_CONF.replace("@DIR@", &dir.to_string_lossy());
         write(dir, "named.conf", &conf.replace("@SECRET@", TSIG_SECRET));
@@ -117,7 +143,7 @@ impl Authority {
         let args = words(&format!(
             "PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 {PEBBLE} -config pebble.json -dnsserver {HOST}:53"
         ));
-        let pebble = Proc::start(ns, dir, "pebble", Path::new("env"), &args);
+        let pebble = Proc::start(ns, dir, "pebble", Path::new("env"), &[variables, &args].concat());
         named.wait_output("all zones loaded", WITHIN);
         for port in [53, 14_000, 15_000] {
             wait_listening(ns, port);

@@ -161,6 +161,18 @@ fn emulated(config: Config) -> Config {
     config
 }
 
+/// Lets a test with little traffic see the log compacted: `SBC_TEST_SNAPSHOT_BYTES` lowers the growth of
+/// the log between two snapshots, and the part of the log that is kept behind a snapshot.
+fn with_short_log(mut config: Config) -> Config {
+    if let Some(bytes) = std::env::var("SBC_TEST_SNAPSHOT_BYTES").ok().and_then(|n| n.parse().ok())
+    {
+        let limits = &mut config.limits;
+        limits.snapshot_log_bytes = limits.snapshot_log_bytes.min(bytes);
+        limits.keep_log_bytes = limits.keep_log_bytes.min(bytes / 4);
+    }
+    config
+}
+
 /// Starts the cluster node and the task that carries out its decisions, if the node has a cluster.
 ///
 /// # Errors
@@ -186,7 +198,7 @@ pub fn join(node: &mut Assembly) -> anyhow::Result<()> {
         balance: config.balance,
         ..Config::new(&config.data, name)
     };
-    let made = emulated(made);
+    let made = with_short_log(emulated(made));
     let handle = membership::start(config, made)?;
     // A node that has just joined has no tables yet.
     let address = config.advertise.clone().or(config.listen.map(|it| it.to_string()));
