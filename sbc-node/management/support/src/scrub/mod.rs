@@ -122,6 +122,8 @@ impl Scrubber {
             Meaning::OwnId if value.len() == 16 && u64::from_str_radix(value, 16).is_ok() => {
                 value.to_owned()
             }
+            // Any log event may use a name such as `status` for a sentence or an address.
+            Meaning::Technical if value.contains([' ', '@']) => self.text(value),
             Meaning::Technical => value.to_owned(),
             Meaning::Party => self.party(value),
             Meaning::DisplayName => self.scrub(value, Pseudonyms::display_name),

@@ -102,6 +102,15 @@ impl Pseudonyms {
         if let Some(number) = user.strip_suffix('*').and_then(|prefix| self.number(prefix)) {
             return number + "*";
         }
+        // A feature code with a number, such as *21*030555100#.
+        if let Some((code, rest)) = user.rsplit_once('*')
+            && code.starts_with(['*', '#'])
+            && self.is_impersonal(code)
+            && let Some(number) = self.number(rest.trim_end_matches('#'))
+        {
+            let end = if rest.ends_with('#') { "#" } else { "" };
+            return format!("{code}*{number}{end}");
+        }
         if self.is_impersonal(&user) {
             return written.to_owned();
         }

@@ -11,6 +11,8 @@ use regex::{Captures, Regex};
 use sbc_base::redact::{self, SECRET};
 use serde_json::{Map, Value};
 
+use super::HIDDEN;
+
 /// A shorter secret could be any word or port, and is found only in quotes.
 const UNQUOTED_BYTES_MIN: usize = 6;
 /// A segment of a URL's path with this length may be a token, as in the webhooks of chat services.
@@ -38,6 +40,9 @@ static CREDENTIAL: LazyLock<Regex> = LazyLock::new(|| {
           \\?["']?(?:\ ?=\ ?|:\ ?)(\\?"[^"]*"?|'[^']*'?|[^\s"']+)"#,
     )
 });
+
+/// A problem in a list, such as the users file, with all that it quotes. A password may stand in any column.
+static LIST_PROBLEM: LazyLock<Regex> = LazyLock::new(|| pattern(r#"(\bline\ \d+:\ [^"\n]*)".*""#));
 
 /// The secret parts of a URL or of a connection string.
 static EMBEDDED: LazyLock<Regex> = LazyLock::new(|| {
@@ -116,6 +121,7 @@ impl Secrets {
     /// Replaces the known values, and all that has the form of a credential.
     pub(super) fn remove_from(&self, text: &str) -> String {
         let text = self.conceal(text);
+        let text = LIST_PROBLEM.replace_all(&text, format!("${{1}}\"{HIDDEN}\""));
         let text = URL.replace_all(&text, |found: &Captures<'_>| url(&found[0]));
         let text = CREDENTIAL.replace_all(&text, credential);
         let text = sbc_sip::redact::message(&Bytes::from(text.into_owned()));

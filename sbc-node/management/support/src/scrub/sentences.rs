@@ -8,6 +8,7 @@ use sbc_base::redact::SECRET;
 use sbc_files::time::Utc;
 use sbc_sip::sip::reason_phrase;
 
+use super::HIDDEN;
 use super::pseudonyms::{PUBLIC_DIGITS_MIN, Pseudonyms, word_ends};
 use super::secrets::pattern;
 
@@ -49,8 +50,10 @@ static PARAMETER: LazyLock<Regex> =
 /// The parameters whose values say nothing about a person.
 const TECHNICAL_PARAMETERS: &[&str] = &[
     "cause",
+    "charset",
     "counter",
     "expires",
+    "handling",
     "id-type",
     "index",
     "limit",
@@ -196,7 +199,7 @@ fn replace_token(
         {
             value.to_owned()
         }
-        "number" | "early_number" => pseudonyms.number(value).unwrap_or_else(|| value.to_owned()),
+        "number" | "early_number" => number(pseudonyms, value),
         _ => value.to_owned(),
     };
     shown.push_str(&text[whole.start()..part.start()]);
@@ -208,6 +211,17 @@ fn replace_token(
     };
     shown.push_str(&text[part.end()..end]);
     end
+}
+
+/// The pseudonym of a number. It keeps a parenthesis that closes behind the number, as in the regular
+/// expression `\+4930(555100|555200)`.
+fn number(pseudonyms: &mut Pseudonyms, written: &str) -> String {
+    let Some(pseudonym) = pseudonyms.number(written) else { return written.to_owned() };
+    match written.rfind('(').filter(|at| !written[*at..].contains(')')) {
+        None => pseudonym,
+        Some(0) => format!("({pseudonym}"),
+        Some(_) => format!("{pseudonym}({HIDDEN}"),
+    }
 }
 
 /// Whether hexadecimal digits are a call's id or a hash, and do not contain a known number.

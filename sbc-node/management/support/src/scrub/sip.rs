@@ -18,11 +18,8 @@ const TECHNICAL_HEADERS: &[&str] = &[
     "accept-encoding",
     "allow",
     "allow-events",
-    "c",
-    "content-disposition",
     "content-encoding",
     "content-length",
-    "content-type",
     "cseq",
     "date",
     "e",
@@ -75,17 +72,9 @@ const ADDRESS_HEADERS: &[&str] = &[
     "t",
     "to",
 ];
-/// Headers with a sentence or a product's name.
-const TEXT_HEADERS: &[&str] = &[
-    "event",
-    "o",
-    "reason",
-    "retry-after",
-    "server",
-    "subscription-state",
-    "user-agent",
-    "warning",
-];
+/// Headers with a sentence.
+const TEXT_HEADERS: &[&str] =
+    &["event", "o", "reason", "retry-after", "subscription-state", "warning"];
 const DIGEST_HEADERS: &[&str] =
     &["authorization", "proxy-authenticate", "proxy-authorization", "www-authenticate"];
 /// SDP attributes that describe media and transport. Their keys are already overwritten.
@@ -114,6 +103,8 @@ const TECHNICAL_ATTRIBUTES: &[&str] = &[
 
 static DIGEST_PARAMETER: LazyLock<Regex> =
     LazyLock::new(|| pattern(r#"([A-Za-z*-]+)\s*=\s*(?:"([^"]*)"?|([^\s,]*))"#));
+static MAC_ADDRESS: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"\b[0-9A-Fa-f]{2}(?:[:-]?[0-9A-Fa-f]{2}){5}\b"));
 /// One address of a list. Commas inside quotes and angle brackets do not end it.
 static ADDRESS: LazyLock<Regex> =
     LazyLock::new(|| pattern(r#"(?:"(?:[^"\\]|\\.)*"|<(?:<secret>|[^>])*>|[^,])+"#));
@@ -169,10 +160,20 @@ fn header(pseudonyms: &mut Pseudonyms, line: &str) -> String {
             all.collect::<Vec<_>>().join(", ")
         }
         "via" | "v" => uri(pseudonyms, value),
+        // Their parameters may name a file.
+        "content-type" | "c" | "content-disposition" => uri(pseudonyms, value),
+        "user-agent" | "server" => product(pseudonyms, value),
         "call-id" | "i" => pseudonyms.identifier(value),
         _ => return format!("{}: {HIDDEN}", text(pseudonyms, name)),
     };
     format!("{name}: {value}")
+}
+
+/// Many phones add their MAC address to the name of their product.
+fn product(pseudonyms: &mut Pseudonyms, value: &str) -> String {
+    let replace = |found: &Captures<'_>| pseudonyms.identifier(&found[0]);
+    let value = MAC_ADDRESS.replace_all(value, replace);
+    text(pseudonyms, &value)
 }
 
 fn address(pseudonyms: &mut Pseudonyms, address: &str) -> String {

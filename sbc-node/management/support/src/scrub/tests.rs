@@ -95,6 +95,9 @@ fn numbers_and_names_are_found_in_sentences() {
         ("user=viktor forward=7 user \"ulla\"", "user=USER forward=USER user \"USER\""),
         ("^\\+4930555100(\\d)$ x4930555100y", "^\\+49-NUMBER(\\d)$ x49-NUMBERy"),
         ("abc4930555100def0", "ID"),
+        ("^\\+4930(555100|555200)$", "^\\+49-NUMBER(<hidden>|NUMBER)$"),
+        ("busy (030 555100)", "busy (0-NUMBER)"),
+        ("sip:*21*030555100%23@h", "sip:*21*0-NUMBER#@h"),
     ] {
         assert_eq!(masked(&scrubber.text(text)), expected);
     }
@@ -107,6 +110,14 @@ fn the_ids_of_calls_and_the_names_of_nodes_stay_but_not_the_subject_of_an_alarm(
     let kept = json!({ "id": "1234567890123456", "to": "sbc2", "account": "node sbc2" });
     assert_eq!(scrubber.json("", &kept), kept);
     assert_eq!(masked(&scrubber.field("id", "fraud/+4930555100")), "fraud/+49-NUMBER");
+}
+
+#[test]
+fn a_sentence_in_a_technical_field_is_scrubbed() {
+    assert_eq!(
+        masked(&scrubber().field("status", "no route to 030555100")),
+        "no route to 0-NUMBER"
+    );
 }
 
 #[test]
@@ -128,6 +139,7 @@ fn credentials_go_also_if_personal_data_stays() {
         "eyJhbGciOiJF.MARK.MARK",
         "-----BEGIN EC PRIVATE KEY-----\nMARK\n-----END EC PRIVATE KEY-----",
         "unknown setting \"MARK\"; known here: name",
+        "users-file: line 2: \"a\"MARK\" is not KEY=VALUE",
     ] {
         assert!(!scrubber.text(text).contains("MARK"), "{}", scrubber.text(text));
     }
@@ -161,6 +173,13 @@ fn a_message_keeps_its_protocol_and_loses_its_people() {
         (
             "Authorization: Digest username=\"q\", realm=\"h\", response=\"ab\"",
             "Authorization: Digest username=\"USER\", realm=\"h\", response=\"xx\"",
+        ),
+        ("User-Agent: Desk 1.2 001565aabbcc", "User-Agent: Desk 1.2 ID"),
+        ("Server: Desk (00:15:65:AA:BB:CC)", "Server: Desk (ID)"),
+        ("c: application/sdp", "c: application/sdp"),
+        (
+            "Content-Disposition: render;handling=optional;filename=\"Xaver.pdf\"",
+            "Content-Disposition: render;handling=optional;filename=ID",
         ),
         ("Subject: Xaver", "Subject: <hidden>"),
         ("", ""),
