@@ -49,7 +49,7 @@ async fn archive(
     request: pb::SupportArchiveRequest,
 ) -> Result<pb::SupportArchive, Status> {
     let permit = ARCHIVES.try_acquire();
-    let _permit =
+    let permit =
         permit.map_err(|_| Status::resource_exhausted("other archives are being built"))?;
     let node = context.node().to_string();
     let mut sources =
@@ -65,6 +65,8 @@ async fn archive(
     let mut all = Evidence::default();
     collect::cluster(&mut all, &sources, &request.id).await;
     off_thread(move || {
+        // The thread goes on if the client gives up, for example because the disk hangs.
+        let _permit = permit;
         let secrets = secrets(&context);
         all.add_node_evidence(&node, own_evidence(&context, &secrets));
         let shared_key =
