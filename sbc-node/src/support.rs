@@ -4,12 +4,13 @@
 //! `sbcctl` runs this command, and reads a `SupportArchive` message from its standard output. Only this
 //! binary can check a configuration, and knows which settings are secret.
 
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
-use sbc_config::Config;
+use sbc_config::{Config, Problem};
 use sbc_fleet::Address;
 use sbc_proto::admin::v1 as pb;
 use sbc_runtime::versions::start::{Loaded, from_disk};
@@ -93,28 +94,34 @@ async fn ask_node(args: &Args, evidence: &mut Evidence) -> bool {
 
 /// Adds the file and its problems. Returns the configuration with which the node would start.
 fn add_configuration(path: &Path, evidence: &mut Evidence) -> Option<Config> {
-    match sbc_config::read(path) {
+    match sbc_support::read_settings(path) {
         Ok(text) => evidence.add_of_node(NODE, "sbc.toml", Content::SettingsFile(text)),
-        Err(problems) => {
-            for problem in problems {
-                evidence
-                    .lacks(format!("the configuration, which --config names: {}", problem.message));
-            }
+        Err(error) => {
+            let path = path.display();
+            evidence.lacks(format!("the configuration {path} (see --config): {error}"));
             return None;
         }
     }
     // The bug to report may be in this code.
-    let (config, problems) = match catch_unwind(|| from_disk(path)) {
-        Ok(Ok(Loaded { config, mut problems, .. })) => {
-            problems.extend(config.mistakes.iter().cloned());
-            (Some(config), problems)
-        }
-        Ok(Err(problems)) => (None, problems),
-        Err(_) => (None, vec![sbc_config::Problem::general("the check of this file panics")]),
-    };
+    let (config, problems) = catch_unwind(|| check(path))
+        .unwrap_or_else(|_| (None, vec![Problem::general("the check of this file panics")]));
     if !problems.is_empty() {
-        let lines = problems.iter().map(|problem| problem.located(path)).collect();
+        let mut lines: Vec<String> = problems.iter().map(|problem| problem.located(path)).collect();
+        let mut seen = HashSet::new();
+        lines.retain(|line| seen.insert(line.clone()));
         evidence.add_of_node(NODE, "problems.txt", Content::Problems(lines));
     }
     config
+}
+
+/// The configuration with which the node would start, and all problems. A problem may be listed twice.
+fn check(path: &Path) -> (Option<Config>, Vec<Problem>) {
+    let Loaded { config, mut problems, .. } = match from_disk(path) {
+        Ok(loaded) => loaded,
+        Err(problems) => return (None, problems),
+    };
+    problems.extend(config.mistakes.iter().cloned());
+    // A member starts with its stored version, and then ignores the errors in its file's shared sections.
+    problems.extend(sbc_config::load(path).map_or_else(|errors| errors, |file| file.mistakes));
+    (Some(config), problems)
 }

@@ -3,7 +3,7 @@
 use std::panic::PanicHookInfo;
 use std::path::Path;
 use std::sync::{Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use sbc_edge::telemetry::recent_log::RecentLog;
 use sbc_files::time::{Utc, unix_ms};
@@ -12,6 +12,10 @@ use serde_json::json;
 
 /// The longest wait for the disk. Other nodes take over only when a failed process has ended.
 const SAVE_TIME: Duration = Duration::from_secs(1);
+/// The longest wait after a failed start, which delays no takeover.
+const START_SAVE_TIME: Duration = Duration::from_secs(10);
+/// The time between two checks for expired logs.
+const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
 /// A node survives most panics, and one bug may cause many. The first of them says the most.
 const PANICS_APART: Duration = Duration::from_secs(60);
 /// The part of a panic's message that is kept, so that its event fits into the log.
@@ -39,23 +43,39 @@ impl LastLog {
                 && saved_at.is_none_or(|at| at.elapsed() >= PANICS_APART)
             {
                 *saved_at = Some(Instant::now());
-                own.save(SavedLog::Panic);
+                own.save(SavedLog::Panic, SAVE_TIME);
             }
         }));
     }
 
     pub(super) fn save_failure(&self) {
-        self.save(SavedLog::Failure);
+        self.save(SavedLog::Failure, SAVE_TIME);
+    }
+
+    pub(super) fn save_failed_start(&self) {
+        self.save(SavedLog::Failure, START_SAVE_TIME);
     }
 
     /// Writes on another thread, because the disk may be the cause of the failure.
-    fn save(&self, kind: SavedLog) {
+    fn save(&self, kind: SavedLog, timeout: Duration) {
         let (own, (done, is_done)) = (self.clone(), mpsc::sync_channel(1));
         let writing = move || _ = done.send(own.files.save(kind, &own.log.text()));
         // The events have gone to standard error too, so a file that cannot be written loses nothing.
         if std::thread::Builder::new().name("last-log".to_owned()).spawn(writing).is_ok() {
-            let _ = is_done.recv_timeout(SAVE_TIME);
+            let _ = is_done.recv_timeout(timeout);
         }
+    }
+}
+
+/// Deletes expired logs now, and then regularly for as long as the node runs.
+pub(super) async fn delete_expired(files: SavedFiles) {
+    loop {
+        let files = files.clone();
+        let deleting = tokio::task::spawn_blocking(move || files.delete_expired(SystemTime::now()));
+        if let Ok(Err(error)) = deleting.await {
+            tracing::warn!(%error, "cannot delete an expired saved log");
+        }
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
     }
 }
 

@@ -28,6 +28,7 @@ use sbc_files::{owner, privilege};
 use sbc_runtime::audit::Via;
 use sbc_runtime::versions::start::{Loaded, from_disk};
 use sbc_runtime::{Context, NodeState};
+use sbc_support::saved::SavedFiles;
 use shards::ShardEnd;
 use start::Started;
 use systemd::Systemd;
@@ -88,18 +89,20 @@ pub fn run(path: &Path) -> ExitCode {
     }
     let last_log = LastLog::new(&config.admin.socket, log.recent());
     last_log.save_at_panics();
-    let code = match start_and_supervise(path, loaded, log) {
-        Ok(code) => code,
+    match start_and_supervise(path, loaded, log) {
+        Ok(code) => {
+            if code != ExitCode::SUCCESS {
+                last_log.save_failure();
+            }
+            code
+        }
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "cannot start");
             print_error(&format!("sbc-node: {error:#}"));
+            last_log.save_failed_start();
             ExitCode::from(EXIT_START)
         }
-    };
-    if code != ExitCode::SUCCESS {
-        last_log.save_failure();
     }
-    code
 }
 
 /// Raises the limit of file descriptors to the hard limit: a call needs four sockets.
@@ -142,6 +145,8 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     let signals = runtime.block_on(early)?;
     let systemd = Systemd::of_environment();
     systemd.ready();
+    let saved = SavedFiles::of_socket(&context.running.load().config.admin.socket);
+    runtime.spawn(last_log::delete_expired(saved));
     runtime.spawn(systemd.clone().feed(Arc::clone(&context)));
     let code = runtime.block_on(supervise(Arc::clone(&context), ends, &systemd, signals));
     SUPERVISOR.stop();

@@ -287,6 +287,37 @@ fn a_member_that_is_down_is_listed_and_its_own_archive_says_why_it_does_not_star
     archive.has("nodes/local/config-at-start.toml", "name = \"t1\"");
 }
 
+#[test]
+fn a_file_in_a_code_page_is_shown_with_the_reason_for_its_rejection() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("sbc.toml"), b"# M\xfcller\n[node]\nname = \"a\"\n").unwrap();
+    let archive = Archive::of(dir.path(), "");
+    assert_eq!(archive.file("nodes/local/sbc.toml"), "\n[node]\nname = \"a\"\n");
+    archive.has("nodes/local/problems.txt", "line 1 is not UTF-8");
+}
+
+#[test]
+fn the_problems_of_a_users_file_do_not_quote_its_lines() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "[[interface]]\nname = \"a\"\nlisten = \"udp://127.0.0.1:5060\"\n\
+        [[trunk]]\nname = \"a\"\ninterface = \"a\"\n\
+        [registrar]\ntrunk = \"a\"\ndomains = \"example.com\"\nusers-file = \"users\"\n";
+    std::fs::write(dir.path().join("sbc.toml"), text).unwrap();
+    std::fs::write(dir.path().join("users"), format!("xaver example.com {PEERS_MARK}\n")).unwrap();
+    let archive = Archive::of(dir.path(), "--personal");
+    archive.has("nodes/local/problems.txt", "is not KEY=VALUE");
+    archive.lacks(&[PEERS_MARK]);
+}
+
+#[test]
+fn a_node_deletes_an_old_saved_log() {
+    let node = Node::start();
+    let path = node.path("last-panic.log");
+    std::fs::File::create(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    let _node = node.restarted();
+    eventually("the deletion", || (!path.exists()).then_some(()));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lacks_the_method_is_reported_from_its_files() {
     let dir = tempfile::tempdir().unwrap();
@@ -300,4 +331,21 @@ async fn a_node_that_lacks_the_method_is_reported_from_its_files() {
     let archive = tokio::task::block_in_place(|| Archive::of(dir.path(), ""));
     archive.has("README.txt", "runs an earlier release");
     archive.has("nodes/local/sbc.toml", "name = \"old\"");
+}
+
+#[test]
+fn the_errors_in_the_file_are_listed_although_a_member_has_a_stored_version() {
+    let node = Node::start();
+    node.edit(|text| {
+        text.replace("name = \"t\"", "name = \"t\"\nconfiguration = \"cluster\"")
+            + "[cluster]\ndata = \"raft\"\n"
+    });
+    let mut node = node.restarted();
+    let copy = node.path("raft").join(sbc_cluster::CONFIGURATION_COPY).join("1");
+    eventually("the stored version", || copy.exists().then_some(()));
+    node.proc.kill();
+    node.edit(|text| text.replace("max-calls = 100", "max-calls = true"));
+    let archive = Archive::of(&node.dir, "");
+    archive.has("nodes/local/config-at-start.toml", "max-calls = 100");
+    archive.has("nodes/local/problems.txt", "max-calls is a whole number");
 }

@@ -26,4 +26,4 @@ mod settings;
 
 pub use archive::{Privacy, build};
 pub use scrub::secrets::Secrets;
-pub use settings::learn_secrets;
+pub use settings::{learn_secrets, read_settings};

@@ -6,6 +6,7 @@
 
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use data_encoding::HEXLOWER;
 use sbc_files::replace::{Access, directory, read_file, replace_file};
@@ -17,6 +18,8 @@ use crate::evidence::Evidence;
 const KEY_FILE: &str = "support.key";
 /// More than a node writes.
 const LOG_BYTES_MAX: u64 = 20 << 20;
+/// A saved log contains personal data that an erasure does not reach, so it is deleted at this age.
+const LOG_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// The occasions on which a node saves its log. Each has its own file, so that the failed starts after a
 /// panic do not overwrite the panic.
@@ -28,6 +31,8 @@ pub enum SavedLog {
 }
 
 impl SavedLog {
+    const ALL: [SavedLog; 2] = [SavedLog::Panic, SavedLog::Failure];
+
     fn stem(self) -> &'static str {
         match self {
             SavedLog::Panic => "last-panic",
@@ -61,9 +66,24 @@ impl SavedFiles {
         replace_file(&self.path_of(log), events.as_bytes(), Access::Private)
     }
 
+    /// Deletes the saved logs that have reached their lifetime. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be deleted. The other one is still tried.
+    pub fn delete_expired(&self, now: SystemTime) -> io::Result<()> {
+        let mut result = Ok(());
+        for path in SavedLog::ALL.map(|log| self.path_of(log)) {
+            let written = path.metadata().and_then(|file| file.modified());
+            if written.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age >= LOG_LIFETIME)) {
+                result = result.and(std::fs::remove_file(&path));
+            }
+        }
+        result
+    }
+
     /// Adds the saved logs that exist. Blocks.
     pub fn add_logs(&self, evidence: &mut pb::NodeEvidence) {
-        for log in [SavedLog::Panic, SavedLog::Failure] {
+        for log in SavedLog::ALL {
             let path = self.path_of(log);
             let mut bytes = Vec::new();
             let file = std::fs::File::open(&path);
@@ -101,6 +121,19 @@ impl SavedFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_saved_log_is_deleted_at_the_end_of_its_lifetime() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = SavedFiles::of_socket(&folder.path().join("admin.sock"));
+        files.save(SavedLog::Failure, "{}").unwrap();
+        let path = files.path_of(SavedLog::Failure);
+        let end = path.metadata().unwrap().modified().unwrap() + LOG_LIFETIME;
+        files.delete_expired(end - Duration::from_secs(1)).unwrap();
+        assert!(path.exists());
+        files.delete_expired(end).unwrap();
+        assert!(!path.exists());
+    }
 
     #[test]
     fn a_key_is_drawn_once_and_one_that_cannot_be_stored_is_reported() {

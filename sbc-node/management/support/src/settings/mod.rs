@@ -8,6 +8,7 @@ mod schema;
 use std::path::Path;
 
 use sbc_base::redact::SECRET;
+use sbc_files::tables::Text;
 use sbc_sip::redact::is_secret_header;
 use toml::{Table, Value};
 
@@ -70,13 +71,22 @@ fn is_party(section: &str, key: &str) -> bool {
         || (is_named && PARTY_SECTIONS.contains(&section))
 }
 
+/// The text of a configuration file, even in a code page that the node rejects. Blocks.
+///
+/// # Errors
+/// The file cannot be read, or is not text.
+pub fn read_settings(path: &Path) -> Result<String, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    Ok(Text::of(bytes)?.text)
+}
+
 /// Learns the secrets of the configuration file at `path`, which need not be valid, and of the cluster's
 /// sections in `shared`. Reads the variables and files that they name. Blocks.
 pub fn learn_secrets(path: &Path, shared: &Table) -> Secrets {
     let mut finder =
         SecretFinder { secrets: Secrets::default(), base: sbc_files::replace::directory(path) };
     finder.table(Setting::file(), shared);
-    let text = sbc_config::read(path).unwrap_or_default();
+    let text = read_settings(path).unwrap_or_default();
     for (setting, table) in file::known_tables(&text) {
         finder.table(setting, &table);
     }
