@@ -41,6 +41,28 @@ package: build ## the Debian package, in target/debian
 	@tests/scripts/deps.sh package
 	deploy/debian/build.sh $(BIN)
 
+.PHONY: appliance release test-appliance as-root signing-key
+# With BIN=FOLDER on the command line, these targets pack its binaries instead of building them.
+BUILD = $(if $(call given,BIN),,build)
+
+appliance: PROFILE = pgo
+appliance: as-root $(BUILD) ## the bootable disks, in target/appliance, as root (BIN: a folder with built binaries)
+	@tests/scripts/deps.sh appliance
+	package=$$(deploy/debian/build.sh $(BIN)) && deploy/appliance/build.sh "$$package" target/appliance
+
+release: PROFILE = pgo
+release: as-root signing-key $(BUILD) ## all that is published, signed with the GnuPG key KEY, in target/publish, as root (BIN as above)
+	@tests/scripts/deps.sh release
+	deploy/release/build.sh "$(call given,KEY)" $(BIN) target/publish
+
+# These two fail before an hour of compiling, not after it.
+as-root:
+	@[ "$$(id -u)" = 0 ] || { echo "make: this target needs root" >&2; exit 1; }
+
+signing-key:
+	@[ -n "$(call given,KEY)" ] || { echo "make: name the secret key of GnuPG that signs: KEY=FINGERPRINT" >&2; exit 1; }
+	@gpg --list-secret-keys -- "$(call given,KEY)" >/dev/null
+
 # So that the first call comes soon, the build leaves out the feature `full`.
 run: PROFILE = demo
 run: FEATURES = --no-default-features
@@ -78,11 +100,16 @@ test-interconnect: ## only AMR, Diameter, SMS, XMPP, MSRP, SCTP, RabbitMQ, TURN 
 	@tests/scripts/deps.sh interconnect
 	@tests/scripts/test.sh --all e2e interconnect::
 
-test-systemd test-kubelets: export FORMER ?= e1139e4
+test-systemd test-appliance test-kubelets: export FORMER ?= e1139e4
 test-systemd: ## the package under systemd with calls up, from the last release FORMER on (FORMER_BIN: its binaries)
 	@tests/scripts/deps.sh systemd
 	$(CACHED) debug cargo build --workspace --lib --bins --tests
 	cargo test --workspace --test systemd
+
+test-appliance: as-root ## the appliance in QEMU with calls up, as root (RELEASE: a folder of `make release`; ONLY: parts; FORMER_BIN)
+	@tests/scripts/deps.sh test-appliance
+	$(CACHED) debug cargo build --workspace --bins --test appliance
+	RELEASE=$(abspath $(call given,RELEASE)) cargo test --workspace --test appliance -- --nocapture
 
 test-kubelets: ## the chart with a real kubelet and calls up, as root; FORMER and FORMER_BIN as above
 	@tests/scripts/deps.sh kubelets

@@ -1,9 +1,14 @@
 #!/usr/bin/env python3
-"""Writes a CycloneDX 1.5 bill of materials: sbom.py SOURCE ROOTFS EPOCH
+"""Writes a CycloneDX 1.5 bill of materials: sbom.py SOURCE ROOTFS EPOCH [KIND]
 
-Every crate of Cargo.lock that the two binaries are built of, with checksum and licence, and every
-shared library of the image with its Debian package and SHA-256. Same input, same bytes. Needs no network,
-and no Rust where the binaries came from elsewhere.
+ROOTFS holds the files of what KIND names:
+  image    (the default) every crate of Cargo.lock that the two binaries are built of, with checksum and
+           licence, and every shared library of the image with its Debian package and SHA-256
+  package  the crates and the binaries
+  disk     the crates and every installed Debian package
+  chart    every file of the chart, and the image that it runs
+
+Same input, same bytes. Needs no network, and no Rust where the binaries came from elsewhere.
 """
 
 import datetime
@@ -14,8 +19,11 @@ import re
 import shutil
 import subprocess
 import sys
+from urllib.parse import quote
 
 source, rootfs, epoch = sys.argv[1], sys.argv[2], int(sys.argv[3])
+kind = sys.argv[4] if len(sys.argv) > 4 else "image"
+PROGRAMS = ("sbc-node", "sbcctl")
 
 
 class Missing(Exception):
@@ -47,7 +55,7 @@ def built():
     meta = json.loads(run("cargo", "metadata", *words))
     packages = {p["id"]: p for p in meta["packages"]}
     nodes = {n["id"]: n for n in meta["resolve"]["nodes"]}
-    start = [p["id"] for p in meta["packages"] if p["name"] == "sbc-node"]
+    start = [p["id"] for p in meta["packages"] if p["name"] in PROGRAMS]
     seen, todo = set(start), list(start)
     while todo:
         for dep in nodes[todo.pop()]["deps"]:
@@ -80,8 +88,8 @@ def named():
     """The crates by Cargo.lock alone, where the crates' sources or cargo are missing: without licences, and
     with those that other platforms and build scripts of others would need."""
     lock, left_out = locked(), not_built_in()
-    start = next(key for key in lock if key[0] == "sbc-node")
-    seen, todo = {start}, [start]
+    start = [key for key in lock if key[0] in PROGRAMS]
+    seen, todo = set(start), list(start)
     while todo:
         key = todo.pop()
         for text in lock[key][1]:
@@ -123,34 +131,74 @@ def owners(paths):
     return {path: packages[name] for path in paths for name in reversed(spellings(path)) if name in packages}
 
 
-def libraries():
+def all_paths():
     names = [os.path.join(folder, file) for folder, _, files in sorted(os.walk(rootfs)) for file in sorted(files)]
-    paths = ["/" + os.path.relpath(name, rootfs) for name in names]
+    return ["/" + os.path.relpath(name, rootfs) for name in names]
+
+
+def file_entry(inside):
+    digest = hashlib.sha256(open(rootfs + inside, "rb").read()).hexdigest()
+    return {"type": "file", "name": inside, "bom-ref": f"file:{inside}",
+            "hashes": [{"alg": "SHA-256", "content": digest}]}
+
+
+def libraries():
+    paths = all_paths()
     shared = [path for path in paths if ".so" in os.path.basename(path)]
     packages = owners(shared)
     for inside in paths:
         if inside not in shared and not inside.startswith("/usr/bin/"):
             continue
-        digest = hashlib.sha256(open(rootfs + inside, "rb").read()).hexdigest()
-        entry = {"type": "file", "name": inside, "bom-ref": f"file:{inside}",
-                 "hashes": [{"alg": "SHA-256", "content": digest}]}
+        entry = file_entry(inside)
         if package := packages.get(inside):
             entry["version"] = run("dpkg-query", "-W", "-f", "${Version}", package)
             entry["purl"] = f"pkg:deb/debian/{package}@{entry['version']}"
         yield entry
 
 
-try:
-    found, complete = built(), True
-except Missing as missing:
-    print(f"sbom: crates by Cargo.lock alone, without licences: {str(missing).splitlines()[0]}", file=sys.stderr)
-    found, complete = named(), False
+def debian_packages():
+    """The packages that are installed in ROOTFS. Scanners look up vulnerabilities by release and source package."""
+    release = open(rootfs + "/etc/debian_version").read().strip().split(".")[0]
+    fields = "${Package} ${Version} ${Architecture} ${source:Package}\n"
+    for line in run("dpkg-query", f"--admindir={rootfs}/var/lib/dpkg", "-W", "-f", fields).splitlines():
+        name, number, architecture, origin = line.split()
+        # The crates describe our own package, which is not Debian's.
+        if name == "sbc":
+            continue
+        purl = (f"pkg:deb/debian/{quote(name)}@{quote(number)}"
+                f"?arch={architecture}&distro=debian-{release}&upstream={quote(origin)}")
+        yield {"type": "library", "name": name, "version": number, "purl": purl, "bom-ref": purl}
+
+
+def own_crates():
+    """The entries of the crates, and whether they are exactly those of the binaries."""
+    try:
+        return list(crates(built())), True
+    except Missing as missing:
+        print(f"sbom: crates by Cargo.lock alone, without licences: {str(missing).splitlines()[0]}", file=sys.stderr)
+        return list(crates(named())), False
+
+
+def commit():
+    try:
+        return os.environ.get("SBC_COMMIT") or run("git", "rev-parse", "--short=9", "HEAD").strip()
+    except Missing:
+        return "unknown"
+
+
 version = next(l.split('"')[1] for l in open(os.path.join(source, "Cargo.toml")) if l.startswith("version = "))
 made = datetime.datetime.fromtimestamp(epoch, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
-components = list(crates(found)) + list(libraries())
+if kind == "chart":
+    image = {"type": "container", "name": "sbc", "version": version, "bom-ref": "image"}
+    components, complete = [image, *map(file_entry, all_paths())], True
+else:
+    components, complete = own_crates()
+    components += {"image": libraries, "package": libraries, "disk": debian_packages}[kind]()
+properties = [{"name": "sbc:artefact", "value": kind}, {"name": "sbc:commit", "value": commit()}]
 json.dump({
     "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
     "metadata": {"timestamp": made, "component": {"type": "application", "name": "sbc", "version": version,
+                                                  "properties": properties,
                                                   "licenses": [{"expression": "GPL-3.0-or-later"}]}},
     "components": components,
     "compositions": [{"aggregate": "complete" if complete else "unknown"}],

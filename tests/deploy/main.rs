@@ -2,9 +2,11 @@
 //!
 //! `make test` and `make test-all` install their tools.
 
+mod appliance;
 mod compose;
 mod docker;
 mod image;
+mod release;
 mod scrape;
 mod systemd;
 mod watch;

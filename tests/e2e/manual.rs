@@ -61,6 +61,7 @@ how_tos! {
     encrypt_calls
     erase_personal_data
     grow_to_three_nodes
+    install_the_appliance
     monitor_with_prometheus
     normalise_numbers
     record_calls

@@ -5,6 +5,8 @@
 #   nextest      what the tests of one crate need to start
 #   check        those, and the tools of the tests of `make check`
 #   image, package   for deploy/image/build.sh and deploy/debian/build.sh
+#   appliance, release   for deploy/appliance/build.sh and deploy/release/build.sh
+#   test-appliance   those, and QEMU with the peers of its guests
 #   systemd      for machines that run the package
 #   run          the programs with which `make run` shows calls
 #   run-browser  those, a browser and a phone
@@ -31,6 +33,9 @@ phones=(baresip-core chromium openssl)
 amr=(libopencore-amrnb0 libopencore-amrwb0 libvo-amrwbenc0)
 images=("${amr[@]}" buildah libcap2-bin libspandsp2 python3 tzdata)
 packages=(dpkg-dev)
+signing=(gnupg gpgv reprepro)
+disks=("${packages[@]}" mmdebstrap debian-archive-keyring fdisk e2fsprogs dosfstools mtools qemu-utils zstd python3)
+releases=("${disks[@]}" "${signing[@]}" "${images[@]}" python3-pip)
 containers=(podman runc containernetworking-plugins mmdebstrap iptables python3-venv systemd)
 docker=(docker.io docker-compose)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
@@ -42,6 +47,7 @@ interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcod
     freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip
     kamailio-ims-modules kamailio-presence-modules prosody)
 suite=("${calls[@]}" "${tests[@]}" "${images[@]}" "${packages[@]}" "${containers[@]}")
+suite+=("${signing[@]}")
 peers=(kamailio-extra-modules libavcodec-extra asterisk-core-sounds-en-wav python3-dev)
 
 purpose=${1:-test}
@@ -52,6 +58,10 @@ nextest) want=(python3-pip iproute2) ;;
 check) want=("${packages[@]}" python3-pip logrotate valgrind) ;;
 image) want=("${images[@]}") ;;
 package) want=("${packages[@]}") ;;
+appliance) want=("${disks[@]}") ;;
+release) want=("${releases[@]}") ;;
+test-appliance) want=("${releases[@]}" git iproute2 qemu-system-x86 ovmf xorriso openssh-client dnsmasq-base baresip-core sox
+    tcpdump tshark) ;;
 systemd) want=("${packages[@]}" git iproute2 mmdebstrap podman runc) ;;
 run) want=("${calls[@]}") ;;
 run-browser) want=("${calls[@]}" "${phones[@]}" python3-pip) ;;
@@ -303,6 +313,7 @@ verify)
     ;;
 nextest | check) nextest ;;
 run-browser) web_phones ;;
+release | test-appliance) helm3 ;;
 systemd) tool deploy-tools/chroots empty ;;
 interconnect)
     nextest

@@ -27,6 +27,7 @@ pub struct Agent {
     version: u32,
     /// The last INVITE that it has answered, whose retransmissions may still wait in the socket.
     picked_up: String,
+    patience: Duration,
 }
 
 /// A media socket that numbers its packets and reads the numbers of received ones.
@@ -68,7 +69,13 @@ impl Agent {
             dialog: Dialog::default(),
             version: 0,
             picked_up: String::new(),
+            patience: PATIENCE,
         }
+    }
+
+    /// Sets how long it waits for a response or an INVITE, for an SBC on an emulated machine.
+    pub fn with_patience(self, patience: Duration) -> Agent {
+        Agent { patience, ..self }
     }
 
     /// SDP for one stream with PCMA.
@@ -101,7 +108,7 @@ impl Agent {
     /// Waits for a response to its last request whose start line `fits`.
     fn response(&self, method: &str, fits: impl Fn(&str) -> bool) -> String {
         let fits = |message: &str| fits(message) && cseq(message) == (self.dialog.seq, method);
-        self.sip.wait(&format!("the response to {method}"), PATIENCE, fits).0
+        self.sip.wait(&format!("the response to {method}"), self.patience, fits).0
     }
 
     /// Registers the phone's name at a domain.
@@ -146,7 +153,7 @@ impl Agent {
 
     fn next_invite(&self) -> Received {
         let is_new = |message: &str| message.starts_with("INVITE ") && message != self.picked_up;
-        self.sip.wait("an INVITE", PATIENCE, is_new)
+        self.sip.wait("an INVITE", self.patience, is_new)
     }
 
     /// Answers the next INVITE with 180. Returns it and its source, for [`Agent::pick_up`].

@@ -20,6 +20,7 @@ pub mod probe;
 pub mod ringing;
 pub mod rtp;
 pub mod rtpengine;
+pub mod signing;
 pub mod sipp;
 pub mod slow;
 pub mod stripped;

@@ -10,6 +10,9 @@ const PLACES: &[(&str, &str)] = &[
     ("README.md", "debian/sbc_"),
     ("docs/tutorial.md", "debian/sbc_"),
     ("docs/reference/kubernetes.md", "/sbc:"),
+    ("README.md", "/srv/sbc-"),
+    ("docs/reference/deploy.md", "/srv/sbc-"),
+    ("docs/how-to/install-the-appliance.md", "--import sbc-"),
 ];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -20,7 +23,7 @@ fn all_places_name_the_version_of_the_workspace() {
         let text = read(&sbc_tests::root().join(file));
         let named = text.split(before).skip(1);
         let named: Vec<_> =
-            named.filter_map(|rest| rest.split(['\n', '"', '}', '_', ' ']).next()).collect();
+            named.filter_map(|rest| rest.split(['\n', '"', '}', '_', ' ', '/']).next()).collect();
         if named.is_empty() || named.iter().any(|version| *version != VERSION) {
             bad.push(format!("{file}: {named:?} after {before:?}, but Cargo.toml has {VERSION}"));
         }
