@@ -23,11 +23,10 @@ start=${esp[0]}MiB, size=${esp[1]}MiB, name=esp, type=uefi
 start=${system[0]}MiB, size=${system[1]}MiB, name=system, type=4F68BCE3-E8CD-4DB1-96E7-FBCAF984B709
 start=${data[0]}MiB, size=${data[1]}MiB, name=data, type=linux
 END
-    # A machine on a busy host may need more than the default of 90 s to find its disk.
     cat >"$tree/etc/fstab" <<END
 UUID=$system_uuid / ext4 errors=remount-ro 0 1
-UUID=$data_uuid /var/lib/sbc ext4 nodev,nosuid,x-systemd.growfs,x-systemd.device-timeout=10min 0 2
-UUID=${esp_serial::4}-${esp_serial:4} /boot/efi vfat umask=0077,nofail,x-systemd.device-timeout=10min 0 2
+UUID=$data_uuid /var/lib/sbc ext4 nodev,nosuid,x-systemd.growfs 0 2
+UUID=${esp_serial::4}-${esp_serial:4} /boot/efi vfat umask=0077,nofail 0 2
 END
 }
 

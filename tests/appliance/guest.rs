@@ -59,8 +59,9 @@ impl<'a> Guest<'a> {
 
         let mut qemu = in_namespace(&lab.ns, "qemu-system-x86_64");
         qemu.current_dir(&dir);
-        qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", "Nehalem", "-m", "2048"]);
-        qemu.args(["-nodefaults", "-display", "none", "-vga", "std"]);
+        // With an Intel model, Linux would isolate its page tables, which is slow to emulate.
+        qemu.args(["-machine", "q35", "-accel", "tcg", "-cpu", "qemu64", "-m", "2048"]);
+        qemu.args(["-nodefaults", "-display", "none"]);
         qemu.args(["-monitor", "unix:monitor,server=on,wait=off", "-serial", "chardev:console"]);
         qemu.args(["-chardev", "socket,id=console,path=console,server=on,wait=off,logfile=screen"]);
         let unit = BASE64.encode(SLOW_UNIT.as_bytes());
@@ -180,7 +181,10 @@ impl<'a> Guest<'a> {
     /// Waits until the machine has booted, and cloud-init has ended without an error or a warning.
     pub(crate) fn wait_booted(&self) {
         until(&format!("SSH on {}", self.name), BOOT, || self.try_run("true").status.success());
-        self.try_run("timeout 1800 systemctl is-system-running --wait");
+        let has_ended = "test -e /run/cloud-init/result.json";
+        until(&format!("cloud-init on {}", self.name), BOOT, || {
+            self.try_run(has_ended).status.success()
+        });
         let result = self.run("cat /run/cloud-init/result.json /run/cloud-init/status.json");
         let mut documents = serde_json::Deserializer::from_str(&result).into_iter::<Value>();
         let summary = documents.next().and_then(Result::ok).unwrap_or_default();
