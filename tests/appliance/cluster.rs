@@ -185,7 +185,7 @@ fn upgrade(cluster: &Cluster) {
          for tag in release shared; do
              mount --mkdir -t 9p -o trans=virtio,ro,msize=512000 $tag /srv/$tag
          done
-         dpkg --install --force-confold /srv/shared/former.deb",
+         dpkg --install /srv/shared/former.deb",
     );
     cluster.on_all("systemctl start --no-block sbc");
     cluster.settled();
