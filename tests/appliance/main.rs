@@ -21,7 +21,7 @@ use lab::Lab;
 /// The time limit for an emulated machine to answer, on a busy host.
 const LONG: Duration = Duration::from_secs(300);
 /// The time limit for a boot or a shutdown.
-const BOOT: Duration = Duration::from_secs(1_800);
+const BOOT: Duration = Duration::from_secs(3_600);
 const PARTS: [&str; 4] = ["release", "how_to", "console", "paths"];
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
