@@ -159,7 +159,8 @@ fn as_service(file: &Path, command: impl Fn(&Path) -> ExitCode) -> ExitCode {
 }
 
 fn print_firewall(file: &Path, args: &firewall::Args) -> ExitCode {
-    match sbc_config::load(file) {
+    let base = file.parent().unwrap_or(Path::new("."));
+    match sbc_config::read(file).and_then(|text| sbc_config::load_for_ports(&text, base)) {
         Ok(config) => {
             if let Some(warning) = firewall::warning(args) {
                 eprintln!("sbc-node: warning: {warning}");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::convert::certain_problems;
 use crate::documents::{Version, load_in};
-use crate::{Origin, Problem, Surroundings, check_in, on_this_machine};
+use crate::{Config, Origin, Problem, Surroundings, check_in, on_this_machine};
 
 /// Returns the problems that do not keep a node from serving with this text of a file in `base`.
 ///
@@ -18,7 +18,7 @@ use crate::{Origin, Problem, Surroundings, check_in, on_this_machine};
 pub fn check_start(text: &str, base: &Path) -> Result<Vec<Problem>, Vec<Problem>> {
     on_this_machine(base, &[], |around| match check_in(text, around) {
         Ok(config) => Ok(config.mistakes),
-        Err(problems) if follows_cluster(text, around) => {
+        Err(problems) if machine_part(text, around).is_some() => {
             let certain = certain_problems(text, around);
             if certain.is_empty() { Ok(problems) } else { Err(certain) }
         }
@@ -26,10 +26,25 @@ pub fn check_start(text: &str, base: &Path) -> Result<Vec<Problem>, Vec<Problem>
     })
 }
 
-/// Whether the machine's part loads alone, and takes the rest from the cluster.
-fn follows_cluster(text: &str, around: &Surroundings<'_>) -> bool {
+/// The configuration from which a node that starts with this text takes its ports. For a file that needs the cluster's
+/// provisioned trunks, that is the machine's part alone.
+///
+/// # Errors
+/// The node would not start.
+pub fn load_for_ports(text: &str, base: &Path) -> Result<Config, Vec<Problem>> {
+    on_this_machine(base, &[], |around| {
+        check_in(text, around).or_else(|problems| match machine_part(text, around) {
+            Some(machine) if certain_problems(text, around).is_empty() => Ok(machine),
+            Some(_) | None => Err(problems),
+        })
+    })
+}
+
+/// The machine's part, if it loads alone and takes the rest from the cluster.
+fn machine_part(text: &str, around: &Surroundings<'_>) -> Option<Config> {
     let empty = Version { document: "", provisioned: "", files: &BTreeMap::new() };
-    load_in(text, &empty, around).is_ok_and(|machine| machine.node.configuration == Origin::Cluster)
+    let machine = load_in(text, &empty, around).ok()?;
+    (machine.node.configuration == Origin::Cluster).then_some(machine)
 }
 
 #[cfg(test)]
@@ -60,6 +75,15 @@ mod tests {
     fn only_a_node_that_follows_the_cluster_may_name_trunks_that_its_file_lacks() {
         assert_eq!(judged(FOLLOWS, &route("provisioned")), Ok(1));
         assert_eq!(judged("", &route("provisioned")), Err(1));
+    }
+
+    #[test]
+    fn a_file_that_names_a_provisioned_trunk_still_gives_its_ports() {
+        let interfaces = |node: &str| {
+            let text = format!("{node}{MACHINE}{TRUNK}{}", route("provisioned"));
+            load_for_ports(&text, Path::new("/")).map(|config| config.interfaces.len()).ok()
+        };
+        assert_eq!((interfaces(FOLLOWS), interfaces("")), (Some(1), None));
     }
 
     #[test]
