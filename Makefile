@@ -41,7 +41,7 @@ package: build ## the Debian package, in target/debian
 	@tests/scripts/deps.sh package
 	deploy/debian/build.sh $(BIN)
 
-.PHONY: appliance release test-appliance as-root signing-key
+.PHONY: appliance release test-appliance as-root signing-key committed
 # With BIN=FOLDER on the command line, these targets pack its binaries instead of building them.
 BUILD = $(if $(call given,BIN),,build)
 
@@ -51,13 +51,17 @@ appliance: as-root $(BUILD) ## the bootable disks, in target/appliance, as root 
 	package=$$(deploy/debian/build.sh $(BIN)) && deploy/appliance/build.sh "$$package" target/appliance
 
 release: PROFILE = pgo
-release: as-root signing-key $(BUILD) ## all that is published, signed with the GnuPG key KEY, in target/publish, as root (BIN as above)
+release: as-root signing-key committed $(BUILD) ## all that is published, signed with the GnuPG key KEY, in target/publish, as root (BIN as above)
 	@tests/scripts/deps.sh release
 	deploy/release/build.sh "$(call given,KEY)" $(BIN) target/publish
 
-# These two fail before an hour of compiling, not after it.
+# These three fail before an hour of compiling, not after it.
 as-root:
 	@[ "$$(id -u)" = 0 ] || { echo "make: this target needs root" >&2; exit 1; }
+
+# Each file of a release names its commit. A source archive has no repository, and no changes to find.
+committed:
+	@[ ! -e .git ] || git diff --quiet HEAD || { echo "make: commit your changes before a release" >&2; exit 1; }
 
 signing-key:
 	@[ -n "$(call given,KEY)" ] || { echo "make: name the secret key of GnuPG that signs: KEY=FINGERPRINT" >&2; exit 1; }

@@ -11,7 +11,7 @@ findings=$(
         [ -L $file ] || [ ! -s $file ] || echo "$file contains a machine id"
     done
     find etc root home var \( -name 'ssh_host_*' -o -name 'authorized_keys*' -o -name random-seed \
-        -o -name credential.secret -o -name '*.journal' -o -path 'etc/apt/auth.conf*' ! -type d \
+        -o -name credential.secret -o -name '.resolv.conf*' -o -name '*.journal' -o -path 'etc/apt/auth.conf*' ! -type d \
         -o -path 'etc/sbc/*' -o -path 'var/lib/sbc/*' -o -path 'var/lib/cloud/*' ! -type d \) \
         -printf '%p belongs to one machine\n'
     { grep -rlE -e '-----BEGIN [A-Z ]*PRIVATE KEY' etc root home var || [ $? = 1 ]; } | sed 's/$/ contains a private key/'

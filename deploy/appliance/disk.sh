@@ -25,7 +25,7 @@ start=${data[0]}MiB, size=${data[1]}MiB, name=data, type=linux
 END
     cat >"$tree/etc/fstab" <<END
 UUID=$system_uuid / ext4 errors=remount-ro 0 1
-UUID=$data_uuid /var/lib/sbc ext4 nodev,nosuid,x-systemd.growfs 0 2
+UUID=$data_uuid /var/lib/sbc ext4 nodev,nosuid,nofail,x-systemd.growfs 0 2
 UUID=${esp_serial::4}-${esp_serial:4} /boot/efi vfat umask=0077,nofail 0 2
 END
 }
@@ -69,7 +69,7 @@ bios_loader() {
 # Debian's signed loaders, at the path that firmware tries without a boot entry.
 uefi_loader() {
     local image=$disk@@${esp[0]}M
-    mkfs.vfat -F 16 -i "$esp_serial" --offset $((esp[0] * sectors_per_mib)) "$disk" $((esp[1] * 1024)) >/dev/null 2>&1
+    mkfs.vfat -F 16 -i "$esp_serial" --offset $((esp[0] * sectors_per_mib)) "$disk" $((esp[1] * 1024)) >/dev/null
     mmd -i "$image" ::EFI ::EFI/BOOT
     mcopy -i "$image" "$tree/usr/lib/shim/shimx64.efi.signed" ::EFI/BOOT/BOOTX64.EFI
     mcopy -i "$image" "$tree/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed" ::EFI/BOOT/grubx64.efi

@@ -35,7 +35,8 @@ END
 touch "$tree/var/lib/sbc-appliance/unconfigured"
 
 # Each machine makes its own identity at the first boot, and inherits nothing from the machine that built it.
-rm -f "$tree"/etc/ssh/ssh_host_* "$tree/etc/apt/apt.conf.d/99mmdebstrap" "$tree/var/log/dpkg.log"
+rm -f "$tree"/etc/ssh/ssh_host_* "$tree/etc/apt/apt.conf.d/99mmdebstrap" "$tree/var/log/dpkg.log" \
+    "$tree/etc/.resolv.conf.systemd-resolved.bak"
 : >"$tree/etc/machine-id"
 install -m 0644 <(echo sbc) "$tree/etc/hostname"
 "$here/audit.sh" "$tree"

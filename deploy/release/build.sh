@@ -9,7 +9,8 @@ root=$(cd "$here/../.." && pwd)
 export PATH="$root/target/helm3/bin:$PATH"
 key=$1 bin=$2 out=$3
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml" | head -1)
-export SBC_COMMIT=${SBC_COMMIT:-$(git -C "$root" rev-parse --short=9 HEAD)}
+SBC_COMMIT=${SBC_COMMIT:-$(git -C "$root" rev-parse --short=9 HEAD)}
+export SBC_COMMIT
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct 2>/dev/null || echo 0)}
 
 fail() {

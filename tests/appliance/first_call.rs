@@ -78,6 +78,8 @@ fn the_firewall_follows_the_configuration(guest: &Guest) {
     guest.wait_until(&format!("{RULESET} | grep 'tcp dport 5070'"));
     assert!(guest.run(RULESET).contains("tcp dport 5060"), "the node still uses the former port");
     guest.run("systemctl reload sbc");
+    assert!(guest.run(RULESET).contains("tcp dport 5060"), "calls may still use the former port");
+    guest.run("systemctl restart sbc");
     let ruleset = guest.run(RULESET);
     assert!(ruleset.contains("tcp dport 5070") && !ruleset.contains("tcp dport 5060"), "{ruleset}");
 

@@ -44,6 +44,7 @@ fn the_build_of_the_appliance_refuses_a_password_a_key_or_an_identity() {
         ("var/lib/systemd/random-seed", "seed", "random-seed"),
         ("var/lib/cloud/data/instance-id", "sbc1", "instance-id"),
         ("etc/apt/auth.conf.d/mirror.conf", "login a password b", "mirror.conf"),
+        ("etc/.resolv.conf.systemd-resolved.bak", "nameserver 192.0.2.53\n", ".resolv.conf"),
         ("etc/sbc/join.key", "key", "join.key"),
         ("var/lib/sbc/cluster/node", "1", "var/lib/sbc/cluster"),
         (

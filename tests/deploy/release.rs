@@ -120,10 +120,10 @@ fn apt_installs_from_a_release_and_refuses_what_its_key_has_not_signed() {
     assert_refused(release.install("package"), "Hash Sum mismatch");
 
     modify(&release.path("index/apt/dists/stable/InRelease"), "Label: sbc", "Label: abc");
-    assert_refused(release.install("index"), "BADSIG");
+    assert_refused(release.install("index"), "is not signed");
 
     release.sign(&SigningKey::generate(), "stranger");
-    assert_refused(release.install("stranger"), "NO_PUBKEY");
+    assert_refused(release.install("stranger"), "is not signed");
 }
 
 #[test]

@@ -36,7 +36,7 @@ images=("${amr[@]}" buildah libcap2-bin libspandsp2 python3 tzdata)
 packages=(dpkg-dev)
 signing=(gnupg gpgv reprepro)
 disks=("${packages[@]}" mmdebstrap debian-archive-keyring fdisk e2fsprogs dosfstools mtools qemu-utils zstd python3)
-releases=("${disks[@]}" "${signing[@]}" "${images[@]}" python3-pip)
+releases=("${disks[@]}" "${signing[@]}" "${images[@]}" git python3-pip)
 containers=(podman runc containernetworking-plugins mmdebstrap iptables python3-venv systemd)
 docker=(docker.io docker-compose)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
@@ -61,7 +61,7 @@ image) want=("${images[@]}") ;;
 package) want=("${packages[@]}") ;;
 appliance) want=("${disks[@]}") ;;
 release) want=("${releases[@]}") ;;
-test-appliance) want=("${releases[@]}" git iproute2 qemu-system-x86 ovmf xorriso openssh-client dnsmasq-base baresip-core sox
+test-appliance) want=("${releases[@]}" iproute2 qemu-system-x86 ovmf xorriso openssh-client dnsmasq-base baresip-core sox
     tcpdump tshark) ;;
 systemd) want=("${packages[@]}" git iproute2 mmdebstrap podman runc) ;;
 run) want=("${calls[@]}") ;;
