@@ -34,11 +34,11 @@ image() (
     export CONTAINERS_STORAGE_CONF=$work/storage.conf
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s"\nrunroot = "%s"\n' "$work/graph" "$run" >"$CONTAINERS_STORAGE_CONF"
     ENGINE=buildah "$root/deploy/image/build.sh" "$bin" "sbc:$version" >&2
-    buildah push -q "sbc:$version" "docker-archive:$work/image.tar:sbc:$version"
-    gzip -n "-$gzip_level" <"$work/image.tar" >"$folder/sbc-$version-image.tar.gz"
+    # Debian 12's podman fails to load this archive if it is compressed.
+    buildah push -q "sbc:$version" "docker-archive:$folder/sbc-$version-image.tar:sbc:$version"
     container=$(buildah from --pull-never "sbc:$version")
     cp "$(buildah mount "$container")/usr/share/sbc/sbom.cdx.json" "$folder/sbc-$version-image.cdx.json"
-    rm -rf "$work/image.tar" "$work/graph"
+    rm -rf "$work/graph"
 )
 
 chart() {
@@ -60,8 +60,6 @@ for program in sbc-node sbcctl; do
     built=$("$bin/$program" --version)
     [[ $built == *" $version (commit $SBC_COMMIT)" ]] || fail "this tree is $version (commit $SBC_COMMIT), but $bin has $built"
 done
-gzip_level=9
-[ "${SBC_COMPRESSION:-}" != fast ] || gzip_level=1
 
 mkdir -p "$out"
 work=$(mktemp -d "$(realpath "$out")/work.XXXXXX")

@@ -181,6 +181,8 @@ impl<'a> Guest<'a> {
     /// Waits until the machine has booted, and cloud-init has ended without an error or a warning.
     pub(crate) fn wait_booted(&self) {
         until(&format!("SSH on {}", self.name), BOOT, || self.try_run("true").status.success());
+        // Each poll would start a shell, and take the processor from the boot.
+        self.try_run("timeout 3600 systemctl is-system-running --wait");
         let has_ended = "test -e /run/cloud-init/result.json";
         until(&format!("cloud-init on {}", self.name), BOOT, || {
             self.try_run(has_ended).status.success()

@@ -56,7 +56,7 @@ pub(crate) fn check(lab: &Lab) {
         buildah.args(["--storage-driver=vfs", "--root"]).arg(lab.path("graph"));
         output(buildah.arg("--runroot").arg(lab.path("run")).args(words))
     };
-    buildah(&["pull", &format!("docker-archive:{}", lab.artefact("image.tar.gz").display())]);
+    buildah(&["pull", &format!("docker-archive:{}", lab.artefact("image.tar").display())]);
     let container = buildah(&["from", "--pull-never", &format!("sbc:{version}")]);
     let mut chroot = Command::new("chroot");
     chroot.arg(buildah(&["mount", &container])).args(["/usr/bin/sbc-node", "--version"]);
