@@ -480,6 +480,7 @@ mod tests {
     use sbc_cdrs::ended::{self, Settler};
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
+    use sbc_contract::call_id::CallId;
     use sbc_contract::net::{InterfaceId, Transport};
     use sbc_contract::routing::TrunkConfig;
     use sbc_contract::{InheritedPosition, QueueEntry, QueueOutcome};

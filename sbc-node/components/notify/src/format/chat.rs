@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn a_full_post_has_fewer_than_4000_characters() {
-        let long = vec![Arc::new(alarm(&"x".repeat(5_000), None)); LINES_MAX];
+        let one = Arc::new(alarm(&"x".repeat(5_000), None));
+        let long = vec![one; LINES_MAX];
         assert!(body("n1", &long)["text"].as_str().unwrap().chars().count() < 4_000);
     }
 }
