@@ -10,8 +10,8 @@ pub(crate) struct CallCapture {
     pub(crate) sink: Option<Arc<dyn CaptureSink>>,
     /// The digest of the names that the standing orders have last been compared with.
     pub(crate) compared: u64,
-    /// An operator has ended the capture, so no standing order may select the call again.
-    pub(crate) is_stopped: bool,
-    /// The mark has changed, and the call's record lacks that.
+    /// No standing order may select the call: an operator has ended its capture, or a transfer will bring one.
+    pub(crate) ignores_orders: bool,
+    /// `Billing::capture` has changed since the call's record was made.
     pub(crate) is_unreplicated: bool,
 }

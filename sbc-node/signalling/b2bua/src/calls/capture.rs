@@ -1,6 +1,7 @@
 //! Captures the media of a call that an operator or a standing order has selected.
 //!
-//! The call's record has the mark, so the node that takes the call over continues the capture.
+//! `Billing::capture` marks a captured call. The mark is in the call's record, so the node that takes the call
+//! over continues the capture. In a transfer, it goes with the leg that moves to the new call.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -35,11 +36,11 @@ impl Call {
         }
         match self.facts.billing().capture {
             Some(_) if self.capture.sink.is_some() => {}
-            // The call has come from another node.
+            // The mark has come from another node, or with a transferred leg.
             Some(content) => {
                 self.capture.sink = registry.begin(&candidate(self.view()), content, true).ok();
             }
-            None if self.capture.is_stopped => {}
+            None if self.capture.ignores_orders => {}
             None => {
                 // Forwarding and failover bring further users and trunks.
                 let names = candidate(self.view());
@@ -77,18 +78,45 @@ impl Call {
         let Some(content) = content else {
             self.facts.billing().capture.ok_or(Obstacle::NotCaptured)?;
             self.mark_captured(None);
-            self.capture.is_stopped = true;
+            self.capture.ignores_orders = true;
             cx.anchor.capture(self.media.id(), None);
             return Ok(());
         };
-        let is_running = self.capture.sink.as_ref().is_some_and(|sink| !sink.is_closed());
-        if is_running && self.facts.billing().capture == Some(content) {
+        let running = self.running_capture();
+        if running == Some(content) {
             return Ok(());
         }
         let registry = cx.env.captures.as_ref().ok_or(CaptureRefusal::NoDirectory)?;
-        let sink = registry.begin(&candidate(self.view()), content, is_running)?;
+        let sink = registry.begin(&candidate(self.view()), content, running.is_some())?;
         self.mark_captured(Some((content, sink)));
         Ok(())
+    }
+
+    /// The content of the capture, unless a limit or an erasure has ended it.
+    pub(super) fn running_capture(&self) -> Option<CaptureContent> {
+        if self.capture.sink.as_ref()?.is_closed() {
+            return None;
+        }
+        self.facts.billing().capture
+    }
+
+    /// The capture that goes with a leg which this call hands over. The file of this call says so.
+    pub(super) fn hand_over_capture(&self) -> Option<CaptureContent> {
+        let content = self.running_capture()?;
+        let sink = self.capture.sink.as_ref()?;
+        sink.note("The call is transferred. The capture continues in the new call".to_owned());
+        Some(content)
+    }
+
+    /// Continues the capture of a call that has handed a leg over. Of several captures, one with audio wins.
+    pub(super) fn inherit_capture(&mut self, content: Option<CaptureContent>) {
+        let own = self.facts.billing().capture;
+        if content.is_none() || own == content || own == Some(CaptureContent::Audio) {
+            return;
+        }
+        self.facts.capture_changed(content);
+        // `follow_capture` begins the part.
+        self.capture.sink = None;
     }
 
     fn mark_captured(&mut self, capture: Option<(CaptureContent, Arc<dyn CaptureSink>)>) {

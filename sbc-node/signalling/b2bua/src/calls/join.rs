@@ -164,6 +164,8 @@ impl CallTable {
         };
         self.with(cx, key, |call, cx| {
             call.replica.has_committed_leg = moving.is_committed || far.is_committed;
+            call.inherit_capture(moving.capture);
+            call.inherit_capture(far.capture);
             call.keep_fraud_entries(Side::A, moving.fraud_entries);
             call.keep_fraud_entries(Side::B, far.fraud_entries);
             call.party_joined(Side::A, moving.identity);

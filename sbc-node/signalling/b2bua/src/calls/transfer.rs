@@ -14,8 +14,8 @@ use crate::call::{
     Stage, Step, Taker, TargetKind, TransferTarget,
 };
 use crate::contract::{
-    Billing, CdrIdentity, DialogName, EndCause, EndedBy, Input, LegHistory, Record, Replaced,
-    ReplicatedEnd, ReplicatedStreamSide,
+    Billing, CaptureContent, CdrIdentity, DialogName, EndCause, EndedBy, Input, LegHistory, Record,
+    Replaced, ReplicatedEnd, ReplicatedStreamSide,
 };
 use crate::dialog::Dialog;
 use crate::ending::last_record;
@@ -50,6 +50,8 @@ pub(super) struct Moving {
     pub(super) fraud_entries: SmallVec<FraudEntry, 1>,
     /// The cluster has a record of the leg.
     pub(super) is_committed: bool,
+    /// The leg's former call was being captured.
+    pub(super) capture: Option<CaptureContent>,
 }
 
 impl Moving {
@@ -148,7 +150,8 @@ impl Call {
         };
         let fraud_entries = self.take_fraud_entries(cx, transferee);
         let is_committed = commit::is_committed(&self.bridge());
-        let moving = Moving { leg, ours, identity, streams, fraud_entries, is_committed };
+        let capture = self.hand_over_capture();
+        let moving = Moving { leg, ours, identity, streams, fraud_entries, is_committed, capture };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -182,8 +185,10 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, by: CallKey, handed: HandedOver) {
-        let Moving { mut leg, identity, streams, fraud_entries, is_committed, .. } = handed.moving;
+        let Moving { mut leg, identity, streams, fraud_entries, is_committed, capture, .. } =
+            handed.moving;
         self.replica.has_committed_leg = is_committed;
+        self.inherit_capture(capture);
         let former = FormerSession::of(&leg);
         cx.env.dialogs.ended(&self.a.dialog.local_tag);
         // The peer keeps its ports, and learns about the target's media by the re-INVITE below.
@@ -361,15 +366,19 @@ impl CallTable {
         if let Some(caller) = ringing {
             self.withdraw(cx, caller);
         }
-        self.with(cx, by, |call, _| {
+        let is_captured = self.with(cx, by, |call, _| {
             if let Some(transfer) = call.phase.transfer_mut() {
                 transfer.target = TransferTarget::Called(key);
             }
+            call.running_capture().is_some()
         });
         // The recording goes on in the new call.
         let recording = self.get(by).and_then(|call| call.recordings.live());
         let policy = recording.map(|recording| recording.policy.clone());
         self.with(cx, key, |call, cx| {
+            // The capture follows when the target answers. Until then, each attempt to ring an agent would
+            // use up one call of a standing order.
+            call.capture.ignores_orders = is_captured == Some(true);
             if let Some(policy) = &policy {
                 call.recordings.demand(policy);
             }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use super::basic::*;
+use super::captures::Registry;
 use super::transfers::assert_reported_in_another_call;
 use super::world::*;
 use crate::contract::{
-    AdoptMode, ComponentCommand, EndCause, EndedBy, Input, Replaced, ShardCore, WatchReport,
+    AdoptMode, CaptureContent, ComponentCommand, Control, EndCause, EndedBy, Input, Replaced,
+    ShardCore, WatchReport,
 };
 use crate::media::Side;
 use crate::routing::Transfers;
@@ -140,6 +142,32 @@ impl Office {
 
     fn assert_clean(&mut self) {
         self.shards.iter_mut().for_each(World::assert_clean);
+    }
+}
+
+#[test]
+fn the_joined_call_is_captured_if_either_call_was_and_with_audio_if_either_had_it() {
+    let (headers, audio) = (Some(CaptureContent::Headers), Some(CaptureContent::Audio));
+    for (contents, joined) in [
+        ([None, None], None),
+        ([headers, None], headers),
+        ([None, headers], headers),
+        ([audio, headers], audio),
+        ([headers, audio], audio),
+    ] {
+        let mut office = Office::new(1, SDP_B);
+        let registries = office.shards.each_mut().map(|w| Registry::of(w, None));
+        for (w, content) in office.shards.iter_mut().zip(contents) {
+            if content.is_some() {
+                let id = w.core.calls().next().unwrap().id;
+                w.control(id, &Control::Capture(content)).unwrap();
+            }
+        }
+        office.refer();
+        office.complete();
+        let id = office.shards[0].core.calls().next().unwrap().id;
+        let expected = Vec::from_iter(joined.map(|content| (id, content)));
+        assert_eq!(registries.map(|registry| registry.captures()), [expected, Vec::new()]);
     }
 }
 

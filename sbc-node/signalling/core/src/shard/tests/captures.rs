@@ -1,22 +1,28 @@
-//! The capture of a call's media: by an operator, by a standing order, and after a takeover.
+//! The capture of a call's media: by an operator, by a standing order, and after a takeover or a transfer.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use media_types::CapturedPacket;
 
 use super::basic::*;
 use super::recording::{call_id, record, to_files};
 use super::session::hang_up;
+use super::transfers::target_answers;
 use super::world::*;
+use crate::call_id::CallId;
 use crate::contract::{
     AdoptMode, CaptureCandidate, CaptureContent, CaptureRefusal, CaptureRegistry, CaptureSettings,
     CaptureSink, Control, Input, Obstacle, RecordingAction,
 };
-use crate::routing::RecordMode;
+use crate::routing::{RecordMode, Transfers};
 
 #[derive(Debug)]
-struct Sink;
+struct Sink {
+    call: CallId,
+    content: CaptureContent,
+    is_closed: AtomicBool,
+}
 
 impl CaptureSink for Sink {
     fn packet(&self, _: CapturedPacket) {}
@@ -24,22 +30,37 @@ impl CaptureSink for Sink {
     fn note(&self, _: String) {}
 
     fn is_closed(&self) -> bool {
-        false
+        self.is_closed.load(Ordering::Relaxed)
     }
 }
 
-/// A node with room for one capture.
+/// A node that begins one capture, and continues any number.
 #[derive(Default)]
-struct Registry {
+pub(super) struct Registry {
     /// A standing order selects the calls of this trunk.
     trunk: Option<&'static str>,
-    sink: OnceLock<Weak<Sink>>,
+    sinks: Mutex<Vec<Weak<Sink>>>,
     comparisons: AtomicU64,
 }
 
 impl Registry {
+    pub(super) fn of(w: &mut World, trunk: Option<&'static str>) -> Arc<Registry> {
+        let registry = Arc::new(Registry { trunk, ..Registry::default() });
+        w.core.set_captures(registry.clone());
+        registry
+    }
+
+    fn held(&self) -> Vec<Arc<Sink>> {
+        self.sinks.lock().unwrap().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The captures that calls hold now.
+    pub(super) fn captures(&self) -> Vec<(CallId, CaptureContent)> {
+        self.held().iter().map(|sink| (sink.call, sink.content)).collect()
+    }
+
     fn is_capturing(&self) -> bool {
-        self.sink.get().is_some_and(|sink| sink.strong_count() > 0)
+        !self.held().is_empty()
     }
 }
 
@@ -60,24 +81,27 @@ impl CaptureRegistry for Registry {
 
     fn begin(
         &self,
-        _: &CaptureCandidate<'_>,
-        _: CaptureContent,
-        _: bool,
+        call: &CaptureCandidate<'_>,
+        content: CaptureContent,
+        continues: bool,
     ) -> Result<Arc<dyn CaptureSink>, CaptureRefusal> {
-        let sink = Arc::new(Sink);
-        self.sink.set(Arc::downgrade(&sink)).map_err(|_| CaptureRefusal::TooMany(1))?;
+        let mut sinks = self.sinks.lock().unwrap();
+        if !sinks.is_empty() && !continues {
+            return Err(CaptureRefusal::TooMany(1));
+        }
+        let sink = Arc::new(Sink { call: call.call, content, is_closed: AtomicBool::default() });
+        sinks.push(Arc::downgrade(&sink));
         Ok(sink)
     }
 }
 
 fn node(settings: Settings, trunk: Option<&'static str>) -> (World, Arc<Registry>) {
-    let registry = Arc::new(Registry { trunk, ..Registry::default() });
     let mut w = settings.begin();
-    w.core.set_captures(registry.clone());
+    let registry = Registry::of(&mut w, trunk);
     (w, registry)
 }
 
-fn capture(w: &mut World, content: Option<CaptureContent>) -> Result<(), Obstacle> {
+pub(super) fn capture(w: &mut World, content: Option<CaptureContent>) -> Result<(), Obstacle> {
     w.control(call_id(w), &Control::Capture(content))
 }
 
@@ -137,4 +161,43 @@ fn the_pause_of_a_recording_pauses_the_audio_of_a_capture() {
         record(&mut w, action).unwrap();
         assert_eq!(settings(&w).unwrap().is_paused, is_paused);
     }
+}
+
+fn with_transfers(mut settings: Settings) -> Settings {
+    settings.pbx.transfers = Transfers::CarryOut;
+    settings
+}
+
+#[test]
+fn a_capture_follows_a_transfer_without_using_another_call_of_its_order() {
+    let (mut w, registry) = node(with_transfers(Settings::new()), Some("one"));
+    let call = set_up(&mut w, "", "");
+    let first = call_id(&w);
+    let comparisons = registry.comparisons.load(Ordering::Relaxed);
+    target_answers(&mut w, &call, 102, SDP_B);
+    let next = w.records.iter().find(|record| record.billing.transfer_of == Some(first)).unwrap();
+    assert_eq!(next.billing.capture, Some(CaptureContent::Headers));
+    assert_eq!(registry.captures(), [(next.id, CaptureContent::Headers)]);
+    assert_eq!(registry.comparisons.load(Ordering::Relaxed), comparisons);
+}
+
+#[test]
+fn a_capture_that_a_limit_or_an_erasure_has_ended_does_not_follow_a_transfer() {
+    let (mut w, registry) = node(with_transfers(Settings::new()), None);
+    let call = set_up(&mut w, "", "");
+    capture(&mut w, Some(CaptureContent::Audio)).unwrap();
+    registry.held()[0].is_closed.store(true, Ordering::Relaxed);
+    target_answers(&mut w, &call, 102, SDP_B);
+    assert!(!registry.is_capturing());
+}
+
+#[test]
+fn audio_stays_paused_through_a_transfer() {
+    let (mut w, registry) = node(with_transfers(to_files(Some(RecordMode::Always))), None);
+    let call = set_up(&mut w, "", "");
+    capture(&mut w, Some(CaptureContent::Audio)).unwrap();
+    record(&mut w, RecordingAction::Pause).unwrap();
+    target_answers(&mut w, &call, 102, SDP_B);
+    let paused = Vec::from_iter(w.anchor.captures.values().flatten().map(|it| it.is_paused));
+    assert_eq!((paused, registry.captures().len()), (vec![true; 2], 1));
 }

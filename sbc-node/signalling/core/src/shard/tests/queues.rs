@@ -5,11 +5,13 @@ use std::time::Duration;
 use sbc_queues::{AgentState, Pause};
 
 use super::basic::{SDP_B, sdp};
+use super::captures::{Registry, capture};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::contract::{
-    AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input, ShardCore,
+    AdoptMode, CaptureContent, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input,
+    ShardCore,
 };
 use crate::media::{MediaId, Side};
 use crate::queues::{
@@ -50,6 +52,23 @@ fn a_caller_hears_the_greeting_and_the_music_until_an_agent_answers() {
     c.assert_empty();
     let texts = c.h.w.seen.values().flatten().map(|data| String::from_utf8_lossy(data));
     assert!(texts.into_iter().all(|text| !text.contains("127.")), "an inner address has left");
+}
+
+#[test]
+fn the_capture_of_a_waiting_caller_follows_it_to_the_agent_that_answers() {
+    let mut c = with(Queue { greeting: Some("welcome".into()), ..queue(&["100"]) });
+    let registry = Registry::of(&mut c.h.w, None);
+    let caller = c.caller("600");
+    capture(&mut c.h.w, Some(CaptureContent::Audio)).unwrap();
+    let [wait] = registry.captures().try_into().unwrap();
+    c.sound_ends(&caller);
+    c.responds(A100, 180);
+    assert_eq!(registry.captures(), [wait]);
+    c.takes(A100, &caller);
+    let [(talk, content)] = registry.captures().try_into().unwrap();
+    assert!(talk != wait.0 && content == CaptureContent::Audio);
+    c.hangs_up(&caller);
+    assert_eq!(registry.captures(), []);
 }
 
 #[test]

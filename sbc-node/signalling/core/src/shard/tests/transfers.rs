@@ -249,7 +249,7 @@ fn the_callee_may_transfer_too() {
 }
 
 /// A transfers its call, and the target answers with this SDP. Returns the re-INVITE to B.
-fn target_answers(w: &mut World, call: &UpCall, seq: u32, answer: &str) -> Message {
+pub(super) fn target_answers(w: &mut World, call: &UpCall, seq: u32, answer: &str) -> Message {
     w.a_sends(&call.ok, "REFER", seq, TARGET);
     w.expect(Who::A, "202");
     let notify = w.expect(Who::A, "NOTIFY");
