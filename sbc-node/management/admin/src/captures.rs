@@ -218,7 +218,9 @@ async fn list_of_cluster(context: &Arc<Context>, id: String) -> pb::ListCaptures
     let others = others(context);
     let asked = others.iter().map(|member| {
         let request = request.clone();
-        ask(member, ANSWER_TIME, move |mut client| async move { client.list_local(request).await })
+        ask(member, ANSWER_TIME, move |mut client| async move {
+            client.list_local(request).await.or_else(empty_if_unimplemented)
+        })
     });
     let (own, theirs) =
         join(list_local(Arc::clone(context), request.clone()), join_all(asked)).await;
@@ -237,6 +239,15 @@ async fn list_of_cluster(context: &Arc<Context>, id: String) -> pb::ListCaptures
     }
     reply.parts.sort_by_key(|part| part.began_ms);
     reply
+}
+
+/// A member of an earlier release has no captures, so it does not make a list or an export incomplete.
+fn empty_if_unimplemented(status: Status) -> Result<Response<pb::ListCapturesReply>, Status> {
+    if status.code() == Code::Unimplemented {
+        Ok(Response::new(pb::ListCapturesReply::default()))
+    } else {
+        Err(status)
+    }
 }
 
 async fn list_local(
@@ -314,7 +325,8 @@ async fn export(
         (Bytes::from(pcapng::merge(&past.ladder, parts, &noted)), permit)
     };
     let merged = tokio::task::spawn_blocking(merge).await;
-    let (file, permit) = merged.map_err(|_| Status::internal("the export has met a bug"))?;
+    let (file, permit) =
+        merged.map_err(|_| Status::internal("the export failed with an internal error"))?;
     let mark = if gaps.is_empty() { "" } else { "-incomplete" };
     let name = format!("{}{mark}.pcapng", export::file_stem(&call));
     let head = pb::ExportChunk { name, gaps, ..Default::default() };
@@ -323,4 +335,17 @@ async fn export(
         (!data.is_empty()).then(|| (pb::ExportChunk { data, ..Default::default() }, (rest, permit)))
     });
     Ok(Box::pin(stream::iter([head]).chain(chunks).map(Ok)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_an_earlier_release_has_no_parts_and_one_that_fails_is_reported() {
+        let list = empty_if_unimplemented(Status::unimplemented("")).unwrap().into_inner();
+        assert!(list.parts.is_empty() && list.unsearched.is_empty());
+        let failed = empty_if_unimplemented(Status::internal("disk")).unwrap_err();
+        assert_eq!(failed.code(), Code::Internal);
+    }
 }
