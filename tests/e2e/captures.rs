@@ -177,7 +177,9 @@ fn tshark_finds_four_intact_streams_in_the_captures_of_srtp_calls_that_were_take
     let calls = ["plain", "encrypted"].map(|trunk| call_to(three.node(owner), trunk));
     three.node(other).order(&format!("capture call {} --audio", calls[1]));
     hear(&callers, 2);
-    assert_eq!(listed(three.node(other), "orders"), Vec::<Value>::new(), "the order is complete");
+    wait_for("the end of the order", LONG, || {
+        listed(three.node(other), "orders").is_empty().then_some(())
+    });
     three.node(owner).wait_copied();
 
     three.kill(owner);

@@ -1,11 +1,14 @@
 //! `sbcctl capture`: captures the media of a call, or of the next calls of a party.
 
+use std::time::Duration;
+
 use sbc_base::printable;
 use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::captures_client::CapturesClient;
 use tonic::transport::Channel;
 
+use super::bans::span;
 use super::history::seconds;
 use super::run::{Done, show};
 use super::{Failure, output};
@@ -26,8 +29,8 @@ pub(super) enum Capture {
         #[arg(long, default_value_t = 1)]
         calls: u32,
         /// Stop waiting for calls after this time, such as 30m or 7d.
-        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = lifetime_s)]
-        lifetime_s: u32,
+        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = span)]
+        lifetime: Duration,
         #[command(flatten)]
         content: Content,
     },
@@ -61,12 +64,6 @@ pub(super) struct Party {
     trunk: Option<String>,
 }
 
-fn lifetime_s(text: &str) -> Result<u32, String> {
-    let mut units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)].into_iter();
-    let parse = |(unit, unit_s)| text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(unit_s);
-    units.find_map(parse).ok_or_else(|| "write a time such as 30m, 24h or 7d".to_owned())
-}
-
 fn failure(status: tonic::Status) -> Failure {
     Failure::of_new_method(status, "this release of the node cannot capture media")
 }
@@ -87,11 +84,13 @@ pub(super) async fn run(channel: Channel, command: Capture, json: bool) -> Done 
                 println!("To save the capture: sbcctl calls export {call}");
             })
         }
-        Capture::Next { party, calls, lifetime_s, content: Content { audio } } => {
+        Capture::Next { party, calls, lifetime, content: Content { audio } } => {
             let given = [("number", party.number), ("user", party.user), ("trunk", party.trunk)];
             let mut given = given.into_iter().filter_map(|(scope, party)| Some((scope, party?)));
             let (scope, party) = given.next().unwrap_or_default();
             let scope = scope.to_owned();
+            // The node refuses a time that is too long.
+            let lifetime_s = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
             let request =
                 pb::OrderCapturesRequest { scope, party, calls_max: calls, lifetime_s, audio };
             let order = client.order(request).await.map_err(failure)?.into_inner();
@@ -145,18 +144,5 @@ fn print_list(reply: &pb::ListCapturesReply) {
     rows.print();
     for pb::UnsearchedNode { node, reason } in &reply.unsearched {
         println!("Captures may be missing: node {node} {}.", printable::line(reason));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lifetime_needs_a_unit_and_must_fit() {
-        assert_eq!(["90s", "24h", "7d"].map(lifetime_s), [Ok(90), Ok(86_400), Ok(604_800)]);
-        for wrong in ["", "24", "h", "-1h", "1.5h", "99999d"] {
-            assert!(lifetime_s(wrong).is_err(), "{wrong}");
-        }
     }
 }

@@ -44,9 +44,10 @@ use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::history::History;
 
-/// The most calls whose capture begins on a node at once.
+/// A node refuses a new capture while this many are running.
 const CALLS_MAX: usize = 10;
-/// The same with the captures that the node continues for others, and those that wait for the disk.
+/// The limit of all captures, including those that continue after a takeover or a transfer, and ended ones that
+/// still wait for the disk.
 const INBOXES_MAX: usize = 50;
 /// The interval at which running captures are written. A crash loses about this much.
 const WRITE_EVERY: Duration = Duration::from_millis(100);

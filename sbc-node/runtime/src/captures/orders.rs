@@ -27,7 +27,8 @@ pub(super) const KINDS: &[&Kind] = &[&CAPTURE_ORDERS, &CAPTURE_TALLIES];
 const CALLS_MAX: u32 = 100;
 const LIFETIME_MAX_S: u32 = 7 * 24 * 3_600;
 const PARTY_BYTES_MAX: usize = 200;
-/// The pause between two turns, which grows while writes fail. Every entry of the log begins a turn.
+/// The pause between two reads of the rows, because every entry of the cluster's log wakes the reader. It grows
+/// while writes fail.
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The interval at which a quiet node looks for expired orders.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
@@ -38,7 +39,7 @@ const REQUESTS_MAX: usize = 64;
 pub enum OrderError {
     #[error("the scope is \"number\", \"user\" or \"trunk\"")]
     Scope,
-    #[error("the order needs a name of {PARTY_BYTES_MAX} bytes at most")]
+    #[error("the number, user or trunk must be 1 to {PARTY_BYTES_MAX} bytes long")]
     Party,
     #[error(transparent)]
     Number(#[from] NotANumber),
@@ -46,7 +47,7 @@ pub enum OrderError {
     Calls,
     #[error("an order lasts from one second to seven days")]
     Lifetime,
-    #[error("the cluster has {0} standing orders already")]
+    #[error("the limit of {0} standing orders is reached: stop one first")]
     Full(usize),
     #[error("the write is not confirmed, and may still take effect")]
     Unconfirmed,
