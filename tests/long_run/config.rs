@@ -4,6 +4,7 @@ use std::path::Path;
 
 use sbc_sip::digest::Algorithm;
 use sbc_tests::authority;
+use sbc_tests::node::PATIENT;
 
 pub(crate) const OUTSIDE: &str = "10.1.0.100";
 pub(crate) const INSIDE: &str = "10.2.0.100";
@@ -125,7 +126,7 @@ pub(crate) fn shared_part(day: u64, phones: u64, revision: u64) -> String {
     let carrier = format!("carrier-{day:04}");
     let hours = revision + 1;
     format!(
-        r#"
+        r#"{PATIENT}
 [recording]
 directory = "recordings"
 days = {RECORDING_DAYS}
