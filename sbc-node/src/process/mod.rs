@@ -129,9 +129,6 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("slow")
-        // Several tasks read files every 5 s, on the blocking threads in turn. With the default of 10 s
-        // they would keep alive the threads of any earlier burst, each with its own heap.
-        .thread_keep_alive(Duration::from_secs(2))
         .enable_all()
         .build()?;
     let signals = {
