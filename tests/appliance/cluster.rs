@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use sbc_kit::{until, wait_for};
 use sbc_tests::machine::output;
 use sbc_tests::root;
 
 use crate::call::{Call, Leg};
-use crate::guest::{E1000, Guest, Hardware, VIRTIO};
+use crate::guest::{E1000, Guest, Hardware, VIRTIO, poll};
 use crate::lab::{Lab, example};
-use crate::{BOOT, is_selected, passed};
+use crate::{BOOT, LONG, is_selected, passed};
 
 pub(crate) const PARTS: [&str; 4] = ["power_cut", "link_loss", "reboots", "upgrade"];
 /// Continues the example's `[cluster]`. Emulated machines are slow, and the phones are silent while they boot.
@@ -22,7 +21,12 @@ const SLOW: &str = r#"      heartbeat = "1s"
       commit-wait = "10s"
       [calls]
       media-timeout = "off"
+      [overload]
+      delay-low = "2s"
+      delay-high = "20s"
 "#;
+/// Succeeds once the other nodes could carry this node's calls.
+const CAN_STOP: &str = "sbcctl node drain --dry-run";
 
 struct Cluster<'a> {
     lab: &'a Lab,
@@ -62,7 +66,7 @@ impl<'a> Cluster<'a> {
             let nodes = status["nodes"].as_array().into_iter().flatten();
             status["quorum"] == true && nodes.filter(|node| node["state"] == "up").count() == 3
         };
-        wait_for("a whole cluster", BOOT, || {
+        poll("a whole cluster", BOOT, || {
             self.guests.iter().all(sees_all).then(|| self.guests.iter().position(is_holder))?
         })
     }
@@ -78,8 +82,10 @@ impl<'a> Cluster<'a> {
             phone: SocketAddr::from(([10, 1, 0, host], port)),
             sbc: [10, 1, 0, 100].into(),
         };
+        let holder = &self.guests[self.settled()];
+        holder.wait_idle();
         let call = Call::answered(self.lab, [leg(201, port), leg(202, 5060)], "100", false);
-        self.guests[self.settled()].wait_until("sbcctl node drain --dry-run");
+        holder.wait_until(CAN_STOP);
         call
     }
 
@@ -133,7 +139,7 @@ fn power_cut(cluster: &mut Cluster, call: &mut Call) {
     let holder = cluster.settled();
     cluster.guests[holder].cut_power();
     let others = [1, 2].map(|step| &cluster.guests[(holder + step) % 3]);
-    until("a takeover", BOOT, || others.into_iter().any(is_holder));
+    poll("a takeover", LONG, || others.into_iter().position(is_holder));
     call.is_heard("after a power cut");
 
     cluster.guests[holder].restore_power();
@@ -162,6 +168,7 @@ fn reboots(cluster: &Cluster, call: &mut Call) {
     // An update of GRUB's packages replaces the boot loaders and the menu that the build wrote.
     cluster.guests[0].run("dpkg-reconfigure grub-cloud-amd64");
     for guest in cluster.holder_first() {
+        guest.wait_until(CAN_STOP);
         guest.reboot();
         cluster.settled();
         call.is_heard("after a reboot");
@@ -194,6 +201,7 @@ fn upgrade(cluster: &Cluster) {
 
     // The holder goes first, so that the call passes through a node of each release.
     for guest in cluster.holder_first() {
+        guest.wait_until(CAN_STOP);
         // Debian's own sources cannot be reached.
         let said = guest.run(
             "set -e; exec 2>&1; rm /etc/apt/sources.list

@@ -9,7 +9,7 @@ use sbc_kit::wait_for;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::root;
 
-use crate::guest::{Guest, Hardware, VIRTIO};
+use crate::guest::{Guest, Hardware, VIRTIO, poll};
 use crate::lab::{Lab, PHONES};
 use crate::{BOOT, LONG, passed};
 
@@ -62,14 +62,18 @@ pub(crate) fn by_cloud_init(lab: &Lab) {
     assert!(!guest.screen().contains("not configured"), "the console offers no set-up");
 
     let commands = blocks("console").concat();
-    let mut commands = commands.lines().filter_map(|line| line.strip_prefix("$ "));
-    let before_the_call = commands.by_ref().take_while(|line| !line.contains("registrations"));
-    let output: Vec<String> = before_the_call.map(|line| guest.run(line)).collect();
-    phones_hear_each_other(lab, ADDRESS, &output.join("\n"));
-    let search = commands.next().expect("the how-to looks for the call");
+    let commands: Vec<&str> = commands.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    let [init, start, list, search] = commands[..] else { panic!("other commands: {commands:?}") };
+    let printed = guest.run(init);
+    guest.run(start);
+    let phones = Phones::call(lab, ADDRESS, &printed);
+    let registrations = guest.run(list);
+    assert!(registrations.contains("2 users online"), "{registrations}");
+    phones.hang_up();
     guest.wait_until(&format!("{search} | grep ' 200 '"));
     passed("the how-to ends in a call");
     the_firewall_follows_the_configuration(&guest);
+    a_faulty_table_leaves_the_firewall_closed(&guest);
 }
 
 fn the_firewall_follows_the_configuration(guest: &Guest) {
@@ -89,29 +93,83 @@ fn the_firewall_follows_the_configuration(guest: &Guest) {
     passed("the firewall follows the configuration");
 }
 
-/// Registers two phones with the passwords that `sbc-node init` has printed, and lets one call the other.
-fn phones_hear_each_other(lab: &Lab, sbc: &str, printed: &str) {
-    let start = |(user, address): (&str, &str), tone_hz, dial| {
-        let (_, rest) = printed.split_once(&format!("phone {user}: password ")).expect(printed);
-        let password = rest.split_whitespace().next().expect("a password");
-        let listen = &address.replace("/24", ":5060");
-        let phone =
-            Phone { user, listen, transport: "udp", tone_hz, params: "", dial, quit_after_s: 600 };
-        let account = format!("<sip:{user}@{sbc}>;auth_pass={password};regint=600");
-        let phone = Baresip::start_as(&lab.net.ns(user), lab.dir.path(), &phone, &account, "");
-        phone.proc.wait_output("200 OK", LONG);
-        phone
-    };
-    let uri = format!("sip:102@{sbc}");
-    let mut callee = start(PHONES[1], 880, None);
-    let mut caller = start(PHONES[0], 440, Some(&uri));
-    for phone in [&caller, &callee] {
-        phone.wait_hears(3, LONG);
+/// The node's file is still faulty, so only the boot can load the ruleset.
+fn a_faulty_table_leaves_the_firewall_closed(guest: &Guest) {
+    let ruleset = guest.run(RULESET);
+    guest.run("echo 'table inet local { nonsense }' >/etc/nftables.d/local.nft");
+    guest.reboot();
+    assert_eq!(guest.run("systemctl is-failed nftables"), "failed");
+    assert_eq!(guest.run(RULESET), ruleset);
+    passed("a boot with a faulty table of the operator loads the node's ruleset");
+}
+
+/// The two phones of the tutorial, in a call.
+struct Phones {
+    caller: Baresip,
+    callee: Baresip,
+}
+
+impl Phones {
+    /// Registers the phones with the passwords that `sbc-node init` has printed, and lets one call the other.
+    fn call(lab: &Lab, sbc: &str, printed: &str) -> Phones {
+        let start = |(user, address): (&str, &str), tone_hz, dial| {
+            let (_, rest) = printed.split_once(&format!("phone {user}: password ")).expect(printed);
+            let password = rest.split_whitespace().next().expect("a password");
+            let listen = &address.replace("/24", ":5060");
+            let phone = Phone {
+                user,
+                listen,
+                transport: "udp",
+                tone_hz,
+                params: "",
+                dial,
+                quit_after_s: 600,
+            };
+            let account = format!("<sip:{user}@{sbc}>;auth_pass={password};regint=600");
+            let phone = Baresip::start_as(&lab.net.ns(user), lab.dir.path(), &phone, &account, "");
+            phone.proc.wait_output("200 OK", LONG);
+            phone
+        };
+        let uri = format!("sip:102@{sbc}");
+        let callee = start(PHONES[1], 880, None);
+        let caller = poll("an admitted call", LONG, || {
+            let mut caller = start(PHONES[0], 440, Some(&uri));
+            if is_admitted(&caller) {
+                return Some(caller);
+            }
+            println!("the node has answered 503, so the caller dials again");
+            caller.quit();
+            None
+        });
+        for phone in [&caller, &callee] {
+            phone.wait_hears(3, LONG);
+        }
+        Phones { caller, callee }
     }
-    caller.quit();
-    callee.quit();
-    caller.assert_heard(880.0, 3.0);
-    callee.assert_heard(440.0, 3.0);
+
+    /// Each phone must have heard the other's tone.
+    fn hang_up(mut self) {
+        self.caller.quit();
+        self.callee.quit();
+        self.caller.assert_heard(880.0, 3.0);
+        self.callee.assert_heard(440.0, 3.0);
+    }
+}
+
+/// Waits for the final response to a phone's call, which must be 200 or 503.
+///
+/// QEMU translates code when it first runs, so the first requests keep the node's only processor
+/// busy. With the default thresholds, overload control then rejects a share of the calls.
+fn is_admitted(caller: &Baresip) -> bool {
+    wait_for("the response to the call", LONG, || {
+        let output = caller.proc.output();
+        if output.contains("Call established") {
+            return Some(true);
+        }
+        let (reason, _) = output.split_once("session closed: ")?.1.split_once('\n')?;
+        assert!(reason.starts_with("503 "), "{output}");
+        Some(false)
+    })
 }
 
 /// A user at the serial console.
@@ -178,7 +236,7 @@ pub(crate) fn by_console(lab: &Lab) {
     terminal.answer("such as DE or US: ", "DE");
     let printed = terminal.answer("Press Enter to log in. ", "");
     assert!(printed.contains("The SBC is running"), "{printed}");
-    phones_hear_each_other(lab, BY_DHCP, &printed);
+    Phones::call(lab, BY_DHCP, &printed).hang_up();
     passed("the set-up on the console ends in a call");
 
     // An update of GRUB's packages replaces the boot loaders and the menu that the build wrote.

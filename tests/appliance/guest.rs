@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use sbc_kit::command::{in_namespace, run, text, try_run};
@@ -21,6 +22,21 @@ pub(crate) const E1000: &str = "e1000";
 pub(crate) const FIRST_SLOT: usize = 3;
 /// An emulated node on a busy host may pause for longer than the unit allows.
 const SLOW_UNIT: &str = "[Service]\nWatchdogSec=10min\nTimeoutStopSec=10min\n";
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Waits for a condition that guests are asked about. A command takes an emulated machine's only
+/// processor from its node, so each poll is followed by a pause that is longer than the poll.
+#[track_caller]
+pub(crate) fn poll<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
+    wait_for(what, limit, || {
+        let began = Instant::now();
+        let found = condition();
+        if found.is_none() {
+            std::thread::sleep((began.elapsed() * 2).min(LONGEST_PAUSE));
+        }
+        found
+    })
+}
 
 /// The hardware of a guest.
 pub(crate) struct Hardware<'a> {
@@ -169,7 +185,13 @@ impl<'a> Guest<'a> {
     /// Repeats a line until it succeeds.
     #[track_caller]
     pub(crate) fn wait_until(&self, line: &str) {
-        until(&format!("`{line}` on {}", self.name), LONG, || self.try_run(line).status.success());
+        self.wait_within(LONG, line);
+    }
+
+    #[track_caller]
+    fn wait_within(&self, limit: Duration, line: &str) {
+        let what = format!("`{line}` on {}", self.name);
+        poll(&what, limit, || self.try_run(line).status.success().then_some(()));
     }
 
     /// The answer of `sbcctl`, or null while the node gives none.
@@ -178,15 +200,24 @@ impl<'a> Guest<'a> {
         serde_json::from_slice(&out.stdout).unwrap_or_default()
     }
 
+    /// The value of a metric without labels.
+    #[track_caller]
+    pub(crate) fn metric(&self, name: &str) -> f64 {
+        self.ctl(&format!("stats {name}"))["stats"][0]["value"].as_f64().expect(name)
+    }
+
+    /// Waits until overload control admits every call. An emulated node is busy for seconds when it starts.
+    pub(crate) fn wait_idle(&self) {
+        let what = format!("an idle node on {}", self.name);
+        poll(&what, LONG, || (self.metric("sbc_overload_load") <= 0.0).then_some(()));
+    }
+
     /// Waits until the machine has booted, and cloud-init has ended without an error or a warning.
     pub(crate) fn wait_booted(&self) {
-        until(&format!("SSH on {}", self.name), BOOT, || self.try_run("true").status.success());
+        self.wait_within(BOOT, "true");
         // Each poll would start a shell, and take the processor from the boot.
         self.try_run("timeout 3600 systemctl is-system-running --wait");
-        let has_ended = "test -e /run/cloud-init/result.json";
-        until(&format!("cloud-init on {}", self.name), BOOT, || {
-            self.try_run(has_ended).status.success()
-        });
+        self.wait_within(BOOT, "test -e /run/cloud-init/result.json");
         let result = self.run("cat /run/cloud-init/result.json /run/cloud-init/status.json");
         let mut documents = serde_json::Deserializer::from_str(&result).into_iter::<Value>();
         let summary = documents.next().and_then(Result::ok).unwrap_or_default();

@@ -62,7 +62,7 @@ impl Lab {
         let vlans = Proc::spawn(python.arg(script), dir.path(), "vlans");
         vlans.wait_output("ready", LONG);
 
-        let ntp = socket_in(&ns, "10.2.0.1:123");
+        let ntp = socket_in(&ns, "0.0.0.0:123");
         std::thread::spawn(move || serve_time(&ntp));
         Lab { _vlans: vlans, net, ns, release: release.to_owned(), dir }
     }

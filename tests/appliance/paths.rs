@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use sbc_kit::until;
 use sbc_tests::capture::Capture;
+use sbc_tests::node::PATIENT;
 
 use crate::call::{Call, Leg};
-use crate::guest::{E1000, FIRST_SLOT, Guest, Hardware, VIRTIO};
+use crate::guest::{E1000, FIRST_SLOT, Guest, Hardware, VIRTIO, poll};
 use crate::lab::Lab;
 use crate::{LONG, passed};
 
@@ -102,7 +102,7 @@ fn network(links: &[Link]) -> (Vec<&'static str>, String) {
 
 fn configuration(links: &[Link], kernel: &str) -> String {
     let mut text = format!(
-        "[media]\nkernel = \"{kernel}\"\n[recording]\ndirectory = \"/var/lib/sbc/recordings\"\n"
+        "[media]\nkernel = \"{kernel}\"\n[recording]\ndirectory = \"/var/lib/sbc/recordings\"\n{PATIENT}"
     );
     for link in links {
         let [from, to] = [0, 1].map(|side| format!("{}-{side}", link.number));
@@ -133,7 +133,7 @@ pub(crate) fn run(lab: &Lab) {
     }
     let (cards, network) = network(&links);
     let user_data = format!(
-        "#cloud-config\nssh_authorized_keys: [{}]\nntp: {{servers: [10.2.0.1]}}\n",
+        "#cloud-config\nssh_authorized_keys: [{}]\nntp: {{servers: [192.168.1.1]}}\n",
         lab.public_key()
     );
     let hardware = Hardware {
@@ -153,6 +153,7 @@ pub(crate) fn run(lab: &Lab) {
         let file = configuration(&links, kernel);
         guest.run(&format!("echo '{file}' >/etc/sbc/sbc.toml && systemctl restart sbc"));
         assert_eq!(guest.ctl("status")["kernel_way"], kernel);
+        guest.wait_idle();
         for (index, link) in links.iter().enumerate() {
             // Only plain calls can run in the kernel. The other two kinds take turns.
             for media in [Media::Plain, [Media::Srtp, Media::Recorded][(round + index) % 2]] {
@@ -162,8 +163,8 @@ pub(crate) fn run(lab: &Lab) {
             }
         }
     }
-    let recordings = guest.run("find /var/lib/sbc/recordings -name '*.wav' -size +1 | wc -l");
-    assert_eq!(recordings, "9", "a file for each recorded call");
+    // Each recorded call has a file, which the node finishes after the BYE.
+    guest.wait_until("find /var/lib/sbc/recordings -name '*.wav' -size +1 | wc -l | grep -x 9");
 }
 
 fn check_call(lab: &Lab, guest: &Guest, link: Link, kernel: &str, media: Media, port: u16) {
@@ -207,23 +208,22 @@ fn wait_for_path(guest: &Guest, call: &mut Call, kernel: &str, media: Media) {
         return;
     }
     let way = match media {
-        Media::Plain => "\"kernel\"",
-        Media::Srtp => "\"srtp\"",
-        Media::Recorded => "\"recording\"",
+        Media::Plain => "kernel",
+        Media::Srtp => "srtp",
+        Media::Recorded => "recording",
     };
-    until(&format!("the way {way} with {kernel}"), LONG, || {
+    poll(&format!("the way {way} with {kernel}"), LONG, || {
         call.is_heard("before its path is chosen");
-        guest.ctl("media list").to_string().matches(way).count() >= 2
+        let list = guest.ctl("media list");
+        let [session] = &list["sessions"].as_array()?[..] else { return None };
+        ["a", "b"].iter().all(|side| session["streams"][0][side]["way"] == way).then_some(())
     });
     if kernel == "ebpf" && media != Media::Plain {
-        let bypassed = || {
-            let stats = guest.ctl("stats sbc_media_bypass_sent_datagrams_total");
-            stats["stats"][0]["value"].as_f64().expect("a counter")
-        };
+        let bypassed = || guest.metric("sbc_media_bypass_sent_datagrams_total");
         let before = bypassed();
-        until("packets in the bypass", LONG, || {
+        poll("packets in the bypass", LONG, || {
             call.is_heard("before the bypass");
-            bypassed() > before
+            (bypassed() > before).then_some(())
         });
     }
 }
