@@ -1,6 +1,9 @@
 //! A call with audio between two of the test's own phones, with SRTP on the caller's side or without.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use data_encoding::BASE64;
 use media_crypto::srtp::{GROWTH_MAX, Receiver, Sender};
@@ -33,8 +36,43 @@ impl Leg {
     }
 }
 
+/// The signalling of both phones during the call.
+///
+/// An election among the guests is so slow that it counts as an outage. The node then sends silent
+/// phones a session refresh, and hangs up without an answer. So a thread answers while the test waits.
+struct Signalling {
+    /// The thread ends when this is dropped.
+    running: mpsc::Sender<()>,
+    thread: JoinHandle<[Agent; 2]>,
+}
+
+impl Signalling {
+    fn start(mut agents: [Agent; 2], legs: [Leg; 2]) -> Signalling {
+        let (running, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            while stopped.try_recv() == Err(TryRecvError::Empty) {
+                for (agent, leg) in agents.iter_mut().zip(legs) {
+                    agent.answer_refresh(leg.media(), Duration::from_millis(50));
+                }
+            }
+            agents
+        });
+        Signalling { running, thread }
+    }
+
+    fn stop(self) -> [Agent; 2] {
+        drop(self.running);
+        self.thread.join().expect("the phones' thread")
+    }
+}
+
+fn agent(lab: &Lab, name: &'static str, leg: Leg) -> Agent {
+    let sbc = SocketAddr::from((leg.sbc, 5060));
+    Agent::new(&lab.ns, name, &leg.phone.to_string(), sbc).with_patience(LONG)
+}
+
+/// The media of one phone.
 struct Party {
-    sip: Agent,
     socket: UdpSocket,
     to: SocketAddr,
     srtp: Option<(Sender, Receiver)>,
@@ -45,12 +83,11 @@ struct Party {
 }
 
 impl Party {
-    fn new(lab: &Lab, name: &'static str, leg: Leg) -> Party {
+    fn new(lab: &Lab, leg: Leg) -> Party {
         let sbc = SocketAddr::from((leg.sbc, 5060));
-        let sip = Agent::new(&lab.ns, name, &leg.phone.to_string(), sbc).with_patience(LONG);
         let socket = socket_in(&lab.ns, &leg.media().to_string());
         socket.set_nonblocking(true).expect("non-blocking");
-        Party { sip, socket, to: sbc, srtp: None, sent: 0, heard: 0 }
+        Party { socket, to: sbc, srtp: None, sent: 0, heard: 0 }
     }
 
     fn send(&mut self) {
@@ -80,23 +117,25 @@ impl Party {
 }
 
 pub(crate) struct Call {
+    signalling: Signalling,
     parties: [Party; 2],
 }
 
 impl Call {
     pub(crate) fn answered(lab: &Lab, [from, to]: [Leg; 2], number: &str, has_srtp: bool) -> Call {
-        let (mut caller, mut callee) =
-            (Party::new(lab, "caller", from), Party::new(lab, "callee", to));
+        let [mut caller, mut callee] = [from, to].map(|leg| Party::new(lab, leg));
+        let mut caller_sip = agent(lab, "caller", from);
+        let mut callee_sip = agent(lab, "callee", to);
         let key = MasterKey::generate(SUITE, |bytes| bytes.fill(7));
-        let mut offer = caller.sip.sdp(from.media(), Direction::Both);
+        let mut offer = caller_sip.sdp(from.media(), Direction::Both);
         if has_srtp {
             let inline = BASE64.encode(key.expose());
             offer = offer.replace("RTP/AVP", "RTP/SAVP");
             offer += &format!("a=crypto:1 {} inline:{inline}\r\n", SUITE.name());
         }
-        caller.sip.invite_with(number, &offer);
-        callee.to = callee.sip.answer(to.media(), Direction::Both);
-        let answer = caller.sip.answer_to_offer();
+        caller_sip.invite_with(number, &offer);
+        callee.to = callee_sip.answer(to.media(), Direction::Both);
+        let answer = caller_sip.answer_to_offer();
         caller.to = media_of(&answer);
         if has_srtp {
             let inline = answer.split("inline:").nth(1).and_then(|rest| rest.get(..40));
@@ -104,7 +143,8 @@ impl Call {
             let theirs = MasterKey::generate(SUITE, |bytes| bytes.copy_from_slice(&theirs));
             caller.srtp = Some((Sender::new(&key), Receiver::new(&theirs, 0)));
         }
-        let mut call = Call { parties: [caller, callee] };
+        let signalling = Signalling::start([caller_sip, callee_sip], [from, to]);
+        let mut call = Call { signalling, parties: [caller, callee] };
         call.is_heard("after the answer");
         call
     }
@@ -125,7 +165,7 @@ impl Call {
 
     /// The caller's BYE must reach the callee, and be answered.
     pub(crate) fn hang_up(self) {
-        let [mut caller, mut callee] = self.parties.map(|party| party.sip);
+        let [mut caller, mut callee] = self.signalling.stop();
         std::thread::scope(|scope| {
             scope.spawn(|| callee.gone(LONG));
             caller.bye();

@@ -233,6 +233,14 @@ impl Agent {
         self.response("BYE", |message| status(message) == Some(200));
     }
 
+    /// Like [`Agent::answer`], for a re-INVITE that may not come. Drops all other messages.
+    pub fn answer_refresh(&mut self, media: SocketAddr, within: Duration) {
+        let is_new = |message: &str| message.starts_with("INVITE ") && message != self.picked_up;
+        if let Some(invite) = self.sip.find(within, is_new) {
+            self.pick_up(invite, media, Direction::Both);
+        }
+    }
+
     /// Answers the BYE of the other side.
     pub fn gone(&mut self, within: Duration) {
         self.respond(&self.sip.expect("BYE ", within), "200 OK", "");
