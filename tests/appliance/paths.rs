@@ -155,7 +155,7 @@ pub(crate) fn run(lab: &Lab) {
         assert_eq!(guest.ctl("status")["kernel_way"], kernel);
         guest.wait_idle();
         for (index, link) in links.iter().enumerate() {
-            // Only plain calls can run in the kernel. The other two kinds take turns.
+            // Each link carries a plain call. The other two kinds take turns.
             for media in [Media::Plain, [Media::Srtp, Media::Recorded][(round + index) % 2]] {
                 let port = ports.next().expect("a port");
                 check_call(lab, &guest, *link, kernel, media, port);
@@ -210,6 +210,8 @@ fn wait_for_path(guest: &Guest, call: &mut Call, kernel: &str, media: Media) {
     let way = match media {
         Media::Plain => "kernel",
         Media::Srtp => "srtp",
+        // The eBPF program copies the packets for the file.
+        Media::Recorded if kernel == "ebpf" => "kernel",
         Media::Recorded => "recording",
     };
     poll(&format!("the way {way} with {kernel}"), LONG, || {
@@ -218,7 +220,7 @@ fn wait_for_path(guest: &Guest, call: &mut Call, kernel: &str, media: Media) {
         let [session] = &list["sessions"].as_array()?[..] else { return None };
         ["a", "b"].iter().all(|side| session["streams"][0][side]["way"] == way).then_some(())
     });
-    if kernel == "ebpf" && media != Media::Plain {
+    if kernel == "ebpf" && media == Media::Srtp {
         let bypassed = || guest.metric("sbc_media_bypass_sent_datagrams_total");
         let before = bypassed();
         poll("packets in the bypass", LONG, || {
