@@ -160,8 +160,8 @@ fn as_service(file: &Path, command: impl Fn(&Path) -> ExitCode) -> ExitCode {
 
 fn print_firewall(file: &Path, args: &firewall::Args) -> ExitCode {
     let base = file.parent().unwrap_or(Path::new("."));
-    match sbc_config::read(file).and_then(|text| sbc_config::load_for_ports(&text, base)) {
-        Ok(config) => {
+    match sbc_config::read(file).and_then(|text| sbc_config::check_start(&text, base)) {
+        Ok(sbc_config::Startable { config, .. }) => {
             if let Some(warning) = firewall::warning(args) {
                 eprintln!("sbc-node: warning: {warning}");
             }
@@ -179,7 +179,7 @@ fn check_leniently(file: &Path) -> ExitCode {
     let base = file.parent().unwrap_or(Path::new("."));
     let text = sbc_config::read(file);
     let (problems, kind, code) = match text.and_then(|t| sbc_config::check_start(&t, base)) {
-        Ok(problems) => (problems, "warning: ", ExitCode::SUCCESS),
+        Ok(start) => (start.warnings, "warning: ", ExitCode::SUCCESS),
         Err(problems) => (problems, "", ExitCode::from(2)),
     };
     for problem in problems {

@@ -114,7 +114,7 @@ pub use sbc_edge::telemetry::tap::Share;
 pub use sbc_health::thresholds::{AlarmThresholds, CallCheck};
 pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
 pub use speech::{SpeechConfig, SpeechEngine};
-pub use start::{check_start, load_for_ports};
+pub use start::{Startable, check_start};
 pub use turn::TurnConfig;
 pub use xcap::XcapConfig;
 

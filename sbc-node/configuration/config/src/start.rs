@@ -7,36 +7,27 @@ use crate::convert::certain_problems;
 use crate::documents::{Version, load_in};
 use crate::{Config, Origin, Problem, Surroundings, check_in, on_this_machine};
 
-/// Returns the problems that do not keep a node from serving with this text of a file in `base`.
-///
-/// These are [mistakes](crate::Config::mistakes), and for a node that follows the cluster the
-/// problems of the shared sections that come from missing entries. These may be provisioned trunks,
-/// which only the cluster knows.
-///
-/// # Errors
-/// There are problems of another kind.
-pub fn check_start(text: &str, base: &Path) -> Result<Vec<Problem>, Vec<Problem>> {
-    on_this_machine(base, &[], |around| match check_in(text, around) {
-        Ok(config) => Ok(config.mistakes),
-        Err(problems) if machine_part(text, around).is_some() => {
-            let certain = certain_problems(text, around);
-            if certain.is_empty() { Ok(problems) } else { Err(certain) }
-        }
-        Err(problems) => Err(problems),
-    })
+/// A file with which a node starts.
+pub struct Startable {
+    /// For a file that needs the cluster's provisioned trunks, this is the machine's part alone.
+    pub config: Config,
+    /// The [mistakes](crate::Config::mistakes), and for a node that follows the cluster the problems of the shared
+    /// sections that come from missing entries. These may be provisioned trunks, which only the cluster knows.
+    pub warnings: Vec<Problem>,
 }
 
-/// The configuration from which a node that starts with this text takes its ports. For a file that needs the cluster's
-/// provisioned trunks, that is the machine's part alone.
+/// Loads this text of a file in `base` as a node does that starts with it.
 ///
 /// # Errors
 /// The node would not start.
-pub fn load_for_ports(text: &str, base: &Path) -> Result<Config, Vec<Problem>> {
-    on_this_machine(base, &[], |around| {
-        check_in(text, around).or_else(|problems| match machine_part(text, around) {
-            Some(machine) if certain_problems(text, around).is_empty() => Ok(machine),
-            Some(_) | None => Err(problems),
-        })
+pub fn check_start(text: &str, base: &Path) -> Result<Startable, Vec<Problem>> {
+    on_this_machine(base, &[], |around| match check_in(text, around) {
+        Ok(config) => Ok(Startable { warnings: config.mistakes.clone(), config }),
+        Err(warnings) => {
+            let Some(config) = machine_part(text, around) else { return Err(warnings) };
+            let certain = certain_problems(text, around);
+            if certain.is_empty() { Ok(Startable { config, warnings }) } else { Err(certain) }
+        }
     })
 }
 
@@ -62,7 +53,7 @@ mod tests {
 
     fn judged(node: &str, more: &str) -> Result<usize, usize> {
         let text = format!("{node}{MACHINE}{TRUNK}{more}");
-        check_start(&text, Path::new("/")).map(|found| found.len()).map_err(|found| found.len())
+        check_start(&text, Path::new("/")).map(|it| it.warnings.len()).map_err(|found| found.len())
     }
 
     #[test]
@@ -81,7 +72,7 @@ mod tests {
     fn a_file_that_names_a_provisioned_trunk_still_gives_its_ports() {
         let interfaces = |node: &str| {
             let text = format!("{node}{MACHINE}{TRUNK}{}", route("provisioned"));
-            load_for_ports(&text, Path::new("/")).map(|config| config.interfaces.len()).ok()
+            check_start(&text, Path::new("/")).map(|it| it.config.interfaces.len()).ok()
         };
         assert_eq!((interfaces(FOLLOWS), interfaces("")), (Some(1), None));
     }
