@@ -75,7 +75,7 @@ impl Queues {
         entry.outcome = outcome;
         // The user that tries to park a call in a taken slot keeps the call.
         let fallback = if queue.is_slot { None } else { queue.fallback.clone() };
-        Destination::TurnAway { entry, status, cause, fallback, reason }
+        Destination::Reject { entry, status, cause, fallback, reason }
     }
 }
 

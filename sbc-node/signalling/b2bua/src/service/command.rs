@@ -50,7 +50,7 @@ pub enum Destination {
     /// The waiting room answers the call.
     Wait(Box<QueueEntry>),
     /// The call goes to the fallback, and without one fails with this status.
-    TurnAway {
+    Reject {
         entry: Box<QueueEntry>,
         status: u16,
         cause: AttemptCause,

@@ -78,7 +78,7 @@ impl Dialer<'_> {
                 self.divert(cx, number, contacts, forwarded);
             }
             Destination::Wait(entry) => self.call_waiting_room(cx, number, name, *entry),
-            Destination::TurnAway { entry, status, cause, fallback, reason } => {
+            Destination::Reject { entry, status, cause, fallback, reason } => {
                 self.account.facts.queued(*entry);
                 let contact = self.setup.search.fallback_of(cx, name, fallback, reason);
                 self.divert(cx, number, Vec::from_iter(contact), Failure::own(status, cause));
