@@ -137,16 +137,14 @@ impl BindingWriter {
         let key = aor_key(&record.aor);
         let commands = self.commands(key, &record);
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
-        let deletion = |gone: &Gone| {
-            let row = self.handle.read(|tables| row(tables, key, gone.contact).map(Binding::index));
-            Deletion { gone: *gone, row, write: number }
-        };
+        let contacts: Vec<u64> =
+            record.bindings.iter().map(|it| contact_key(&it.contact)).collect();
         let write = Arc::new(Write {
             number,
             shard,
             waiter: wait.map(|_| id),
-            contacts: record.bindings.iter().map(|it| contact_key(&it.contact)).collect(),
-            deletions: record.gone.iter().map(deletion).collect(),
+            deletions: self.deletions(key, number, &record.gone, &contacts),
+            contacts,
             aor: record.aor,
             progress: Mutex::new((commands.len(), WriteOutcome::Committed)),
         });
@@ -164,6 +162,28 @@ impl BindingWriter {
             let done = move |result| writer.answered(&write, WriteOutcome::of(result));
             self.handle.submit(command, wait.unwrap_or(BACKGROUND), done);
         }
+    }
+
+    /// The deletions to offer to the shard if the write `number` fails.
+    ///
+    /// They include the contacts that have no row yet: a write that has timed out may still be committed, after the
+    /// shard has dropped such a contact. The shard deletes none that it has.
+    fn deletions(
+        &self,
+        key: AorKey,
+        number: u64,
+        gone: &[Gone],
+        contacts: &[u64],
+    ) -> Vec<Deletion> {
+        self.handle.read(|tables| {
+            let new = contacts.iter().filter(|contact| row(tables, key, **contact).is_none());
+            let new = new.map(|contact| Gone { contact: *contact, own_only: true });
+            let deletion = |gone: Gone| {
+                let row = row(tables, key, gone.contact).map(Binding::index);
+                Deletion { gone, row, write: number }
+            };
+            gone.iter().copied().chain(new).map(deletion).collect()
+        })
     }
 
     fn commands(&self, key: AorKey, record: &AorRecord) -> Vec<Command> {
@@ -322,6 +342,21 @@ mod tests {
         let open: Vec<u64> =
             writer.failed()[AOR].deletions.iter().map(|it| it.gone.contact).collect();
         assert_eq!(open, [7, 9]);
+        handle.stop();
+    }
+
+    #[tokio::test]
+    async fn a_failed_write_of_a_new_contact_leaves_a_deletion_of_only_our_own_row() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
+        let delivery = Arc::new(Delivery::new(Vec::new()));
+        let writer = BindingWriter::start(handle.clone(), delivery, Arc::default(), Arc::default());
+        let deletions = writer.deletions(aor_key(AOR), 1, &[], &[7]);
+        writer.finish(&Write { deletions, ..write(1, &[7], &[]) }, WriteOutcome::Failed);
+        let open = || writer.failed()[AOR].deletions.iter().map(|it| it.gone).collect::<Vec<_>>();
+        assert_eq!(open(), [Gone { contact: 7, own_only: true }]);
+        writer.finish(&write(2, &[7], &[]), WriteOutcome::Committed);
+        assert_eq!(open(), []);
         handle.stop();
     }
 }
