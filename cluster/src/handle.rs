@@ -179,6 +179,12 @@ impl Handle {
         self.shared.lease.is_valid(clock::now())
     }
 
+    /// The number of the current *term* of the lease, which ends with each lapse; `None` without a lease. A thread
+    /// that was stalled compares two readings to learn whether other nodes may have taken over meanwhile.
+    pub fn lease_term(&self) -> Option<u64> {
+        self.shared.lease.term(clock::now())
+    }
+
     /// Sets the condition that this node reports to the leader from now on.
     pub fn set_condition(&self, condition: Condition) {
         self.shared.lease.set_condition(condition);

@@ -87,6 +87,9 @@ const USUAL_CARRIER_SEEDS: u64 = 24;
 const USUAL_LOG_SEEDS: u64 = 20;
 const USUAL_ADDRESS_SEEDS: u64 = 32;
 
+/// Seeds that have found a fault in a long run.
+const KEPT_SEEDS: [u64; 4] = [9_114_535, 2_078_000_226, 2_078_000_839, 3_012_000_362];
+
 #[derive(PartialEq, Eq)]
 struct Run {
     report: Report,
@@ -299,6 +302,11 @@ fn play_without_violations(first: u64, count: u64) -> BTreeMap<Mark, u64> {
     println!("{count} seeds, fingerprint {fingerprint:016x}, {played_s} s played: {marks:?}");
     assert!(broken.is_empty(), "{broken:?}\n{}", first_story.unwrap_or_default());
     marks
+}
+
+#[test]
+fn seeds_that_have_found_a_fault_pass() {
+    play_all(&KEPT_SEEDS, |seed, run| assert_eq!(run.report.violations, [], "seed {seed}"));
 }
 
 #[test]

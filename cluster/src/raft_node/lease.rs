@@ -35,6 +35,8 @@ pub(crate) struct LeaseCell(Arc<SharedLease>);
 #[derive(Debug, Default)]
 struct SharedLease {
     until: AtomicU64,
+    /// See [`LeaseCell::term`].
+    term: AtomicU64,
     /// Start of the hand-over delay.
     counts_from: AtomicU64,
     renewed: watch::Sender<()>,
@@ -51,6 +53,20 @@ fn nanos(time: Time) -> u64 {
 impl LeaseCell {
     pub(crate) fn is_valid(&self, now: Time) -> bool {
         now < Duration::from_nanos(self.0.until.load(Ordering::Acquire))
+    }
+
+    /// The number of the unbroken run of leases that lasts at `now`; `None` without a lease.
+    pub(crate) fn term(&self, now: Time) -> Option<u64> {
+        if self.is_valid(now) {
+            return Some(self.0.term.load(Ordering::Acquire));
+        }
+        // A renewal may end the lapse before any other thread has looked, so the first to see it ends the term.
+        self.end_term();
+        None
+    }
+
+    fn end_term(&self) {
+        self.0.term.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Whether a lease was granted and not revoked. It may have run out.
@@ -80,6 +96,7 @@ impl LeaseCell {
     /// Ends the lease at once: the node has stopped.
     pub(crate) fn revoke(&self) {
         self.set(Grant::default());
+        self.end_term();
     }
 
     fn set(&self, granted: Grant) {
@@ -506,6 +523,7 @@ impl RaftNode {
             if valid {
                 self.session.resume();
             } else {
+                self.lease.cell.end_term();
                 self.counters.lease_lapses += 1;
                 self.give_up_bindings();
             }

@@ -3,7 +3,6 @@
 
 pub(super) mod telemetry;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -161,12 +160,8 @@ impl NodeHandle for ShardNodeHandle {
         self.ports.send(self.shard, flow, data)
     }
 
-    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
-        self.store.is_held_elsewhere(address)
-    }
-
-    fn has_lease(&self) -> bool {
-        self.store.has_lease()
+    fn lease_term(&self) -> Option<u64> {
+        self.store.lease_term()
     }
 
     fn clock(&self, now: Instant) -> Option<WallClock> {

@@ -3,7 +3,6 @@
 //! The methods are called on the shards and never block; answers arrive on the cluster's own
 //! thread.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -310,7 +309,6 @@ impl Store for ClusterStore {
             true => wait,
             false => wait.map(|wait| wait.min(NO_QUORUM)),
         };
-        let handle = self.handle.clone();
         let ended = is_last.then(|| self.ended.clone());
         self.handle.submit(command, patience.unwrap_or(BACKGROUND), move |result| {
             let replicated = match result.map(|committed| committed.outcome) {
@@ -332,17 +330,9 @@ impl Store for ClusterStore {
             if !replicated && let Some(ended) = ended {
                 ended.note_uncommitted();
             }
-            if wait.is_none() {
-                return;
+            if wait.is_some() {
+                delivery.deliver(shard, Input::Stored { id, replicated });
             }
-            // If the write failed because the lease ended, say so: the shards have not yet learnt
-            // that the addresses are gone.
-            let result = if replicated || handle.lease_valid() {
-                Input::Stored { id, replicated }
-            } else {
-                Input::StoredWithoutLease(id)
-            };
-            delivery.deliver(shard, result);
         });
         true
     }
@@ -433,19 +423,13 @@ impl Store for ClusterStore {
 
     fn send_by_holder(&self, flow: &Flow, data: &Bytes) -> Option<bool> {
         match self.holders.of(flow.local.ip())? {
-            // A node that wakes up from a stall runs the timers of calls that the holder has taken over.
-            Holder::Other(_) if !self.has_lease() && self.holders.was_own(flow.local.ip()) => None,
             Holder::Other(node) => Some(self.send_by(node, flow, data)),
             Holder::Here | Holder::Nobody => None,
         }
     }
 
-    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
-        matches!(self.holders.of(address), Some(Holder::Other(_)))
-    }
-
-    fn has_lease(&self) -> bool {
-        self.handle.lease_valid()
+    fn lease_term(&self) -> Option<u64> {
+        self.handle.lease_term()
     }
 
     fn clock(&self, now: Instant) -> WallClock {

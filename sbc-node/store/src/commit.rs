@@ -3,7 +3,6 @@
 //! A node without a cluster keeps its calls in memory only. Its writes are dropped, and a call that
 //! waits for a commit learns at once that there will be none.
 
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,14 +51,9 @@ pub trait Store: Send + Sync {
         false
     }
 
-    /// See [`NodeHandle::is_held_elsewhere`].
-    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
-        false
-    }
-
-    /// See [`NodeHandle::has_lease`].
-    fn has_lease(&self) -> bool {
-        true
+    /// See [`NodeHandle::lease_term`].
+    fn lease_term(&self) -> Option<u64> {
+        Some(0)
     }
 
     /// See [`NodeHandle::clock`].

@@ -25,8 +25,6 @@ pub type AddressHolders = BTreeMap<IpAddr, Holder>;
 #[derive(Default)]
 pub struct Holders {
     locations: ArcSwap<AddressHolders>,
-    /// The addresses that this node has, and while it lacks a lease also those that it had with its last.
-    last_own: Mutex<BTreeSet<IpAddr>>,
     /// The groups of other nodes, for the core.
     elsewhere: Mutex<Arc<Elsewhere>>,
 }
@@ -35,11 +33,6 @@ impl Holders {
     /// The holder of an address; `None` if the address does not float.
     pub fn of(&self, ip: IpAddr) -> Option<Holder> {
         self.locations.load().get(&ip).copied()
-    }
-
-    /// Whether this node had an address under its last lease.
-    pub fn was_own(&self, ip: IpAddr) -> bool {
-        self.last_own.lock().contains(&ip)
     }
 
     /// Sets where the core looks for the groups of other nodes.
@@ -55,9 +48,7 @@ impl Holders {
         while let Some(event) = events.next().await {
             if matches!(
                 event,
-                Event::TableChanged(Table::Addresses | Table::Nodes)
-                    | Event::Reloaded
-                    | Event::QuorumRegained
+                Event::TableChanged(Table::Addresses | Table::Nodes) | Event::Reloaded
             ) {
                 self.look(&handle);
             }
@@ -68,13 +59,6 @@ impl Holders {
         let id = handle.id();
         let (locations, groups) =
             handle.read(|tables| (locations(tables, id), groups_of_others(tables, id)));
-        let mut last_own = self.last_own.lock();
-        if handle.lease_valid() {
-            last_own.clear();
-        }
-        last_own.extend(
-            locations.iter().filter(|(_, location)| **location == Holder::Here).map(|(ip, _)| *ip),
-        );
         self.locations.store(Arc::new(locations));
         let elsewhere = self.elsewhere.lock();
         elsewhere.set(groups.into_iter().collect());

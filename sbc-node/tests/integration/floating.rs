@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use media_sockets::Messages;
 use sbc_cluster::Timing;
+use sbc_contract::SendToken;
 use sbc_contract::net::{InterfaceId, Transport};
-use sbc_contract::{SendError, SendToken};
 use sbc_edge::floating::{
     Floating, FloatingError, Gateway, GatewayProbe, Lifetime, Permit, Placed,
 };
@@ -164,7 +164,7 @@ fn a_datagram_that_a_lapse_of_the_lease_holds_back_does_not_fail_its_transaction
             let mut listener = UdpListener::bind(InterfaceId(0), local, &settings).expect("bind");
             assert!(listener.send((to, 5060).into(), "OPTIONS".into(), Some(SendToken(1))));
             let mut failed = Vec::new();
-            listener.flush(&mut Messages::new(1, 0), &mut failed, |_| true);
+            listener.flush(&mut Messages::new(1, 0), &mut failed, true);
             !failed.is_empty()
         };
         let (addresses, peer) = ([placed.address], [192, 0, 2, 2]);
@@ -186,26 +186,6 @@ fn shard_at_a_floating_address() -> Running {
     ip("link set lo up");
     let transport = Settings { floating: vec![[192, 0, 2, 1].into()], ..Settings::default() };
     Bench { listen: vec![(Transport::Udp, "192.0.2.1")], transport, ..Bench::default() }.start()
-}
-
-#[test]
-fn a_datagram_that_was_held_back_is_not_sent_by_the_next_holder() {
-    in_namespace(async || {
-        let shard = shard_at_a_floating_address();
-        let send =
-            |token| shard.send(0, Transport::Udp, ([192, 0, 2, 2], 5060).into(), "BYE", token);
-        shard.membership.lacks_lease.store(true, Ordering::Relaxed);
-        ip("addr del 192.0.2.1/24 dev f0");
-        send(1);
-        eventually("a refusal", || (shard.total(|s| s.udp_errors.get()) == 1).then_some(()));
-        assert_eq!(shard.ask(0, |echo| echo.failed.clone()), []);
-
-        shard.membership.is_taken_over.store(true, Ordering::Relaxed);
-        send(2);
-        send(1);
-        let failed = eventually("a failure", || shard.ask(0, |echo| echo.failed.first().copied()));
-        assert_eq!(failed, (SendToken(1), SendError::Unreachable));
-    });
 }
 
 #[test]

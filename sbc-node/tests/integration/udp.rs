@@ -120,7 +120,7 @@ fn errors_of_a_closed_port_cost_no_datagram_to_an_open_one() {
         }
         sent += 1;
         assert!(listener.send(to, Bytes::from(sent.to_string()), None));
-        let flushed = listener.flush(&mut batch, &mut failed, |_| true);
+        let flushed = listener.flush(&mut batch, &mut failed, true);
         assert_eq!((flushed.errors, listener.queued()), (0, 0));
         assert_eq!(answer(&open), sent.to_string());
     }

@@ -75,12 +75,13 @@ use sbc_transaction::{dialog, ids};
 
 pub use accounts::Accounts;
 pub use call::{Initiation, Recipient, Referral, SubKey};
-pub use calls::CallTable;
+pub use calls::{CallTable, holds_back};
 pub use dialogs::acknowledge_inherited_failure;
 pub use env::names::{Settings, begin_own_request};
 pub use env::{
-    AnsweredRegister, ClientResult, Cx, EarlyLookup, Env, InboundRequest, Incoming, NodeState,
-    Purpose, Refuse, ReplyPath, Sighting, Transactions, Users, internal_call_id, users_trunk,
+    AnsweredRegister, ClientResult, Cx, Deferred, EarlyLookup, Env, InboundRequest, Incoming,
+    NodeState, Purpose, Refuse, ReplyPath, Sighting, Transactions, Users, internal_call_id,
+    users_trunk,
 };
 pub use inbound::emergency::is_emergency_arrival;
 pub use inbound::refusal::{record_refused, refuse, refuse_insecure};
@@ -96,7 +97,6 @@ pub use restore::standby_settings;
 pub use setup::users;
 pub use summary::summarise;
 pub use takeover::census::census;
-pub use takeover::hand_over::holds_back;
 pub use takeover::peers::{answer_find_peer, peer_connected};
 pub use view::CallViews;
 pub use waiting::cancel::cancel_waiting;

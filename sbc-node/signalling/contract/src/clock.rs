@@ -123,7 +123,7 @@ impl ReplicatedCall {
 
     /// Corrects the times from which durations and positions are computed. Those that recorders have
     /// got stay as they are.
-    pub fn step_clock(&mut self, step: ClockStep) {
+    fn step_clock(&mut self, step: ClockStep) {
         step.apply_to_all([&mut self.started_ms, &mut self.answered_ms]);
         step.apply_to_all(self.ends_by_ms.iter_mut().chain(&mut self.written_ms));
         step.apply_to_all(&mut self.served_ms);

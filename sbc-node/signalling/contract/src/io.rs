@@ -82,7 +82,7 @@ pub enum Input {
     /// The outcome of [`Output::Store`]. `replicated` is false when the bounded wait ran out or
     /// there is no quorum: the call goes on, counted as unreplicated.
     Stored { id: StoreId, replicated: bool },
-    /// Like an [`Input::Stored`] that is not `replicated`, from a node without a lease.
+    /// Like an [`Input::Stored`] that is not `replicated`, for bindings on a node without a lease.
     StoredWithoutLease(StoreId),
     /// Carry on a call of another node that is down or drains.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
@@ -338,11 +338,12 @@ pub enum AdoptMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// No majority of the cluster has confirmed this node since this time, so another node may take over any
-    /// committed call. This node then defers its own hang-ups of committed calls.
+    /// committed call. The calls at floating addresses pause. The others go on, but this node defers its own
+    /// hang-ups of those that are committed.
     MajorityLost(Instant),
-    /// A majority confirms this node again. It carries out its deferred hang-ups, unless
-    /// [`Command::Forget`] came first.
-    MajorityBack,
+    /// A majority confirms this node in this term of its lease, and [`Command::Forget`] has named all calls that
+    /// the node lost before. The edge drops this command if the term is over.
+    MajorityBack { term: u64 },
     /// The node knows the cluster's clock now, so the calls that it has taken until then can be written.
     FirstLease,
     /// An outage has turned out longer, so the calls from before it are older.
@@ -369,9 +370,9 @@ pub enum Command {
 /// The new location of a group of floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
-    /// This node holds it. Calls that were suspended for a move go on here.
+    /// This node holds it. Its paused calls go on.
     Held,
-    /// This node does not hold it, but may get it back. Its calls stay, and none is answered.
+    /// This node does not hold it, but may get it back. Its calls pause.
     Lost,
     /// Another node holds it. `calls` are those that other nodes have records of, sorted. The group's
     /// other calls end.

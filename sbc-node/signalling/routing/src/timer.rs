@@ -7,13 +7,16 @@
 //! There are eight levels of 64 slots. The level of a timer is the highest group of six bits in
 //! which its tick differs from the cursor. As the cursor enters a slot above level 0, the timers
 //! of that slot move down. Slots are doubly linked lists in order of insertion, so timers of the
-//! same millisecond fire in the order in which they were inserted.
+//! same millisecond fire in the order in which they were inserted. One further list has the timers that
+//! are due, and that their owner holds back.
 
 use std::time::{Duration, Instant};
 
 const LEVELS: usize = 8;
 const BITS: u32 = 6;
 const SLOTS: usize = 1 << BITS;
+/// The position of the list of held timers.
+const HELD: usize = LEVELS * SLOTS;
 const NIL: u32 = u32::MAX;
 /// Largest difference in ticks that the levels can represent: 2^48 ms, 8,900 years.
 const HORIZON: u64 = (1 << 48) - 1;
@@ -82,7 +85,7 @@ impl<T: Copy> TimerWheel<T> {
             entries: Vec::with_capacity(capacity),
             free: NIL,
             len: 0,
-            lists: vec![EMPTY; LEVELS * SLOTS].into_boxed_slice(),
+            lists: vec![EMPTY; HELD + 1].into_boxed_slice(),
             occupied: [0; LEVELS],
         }
     }
@@ -160,11 +163,27 @@ impl<T: Copy> TimerWheel<T> {
     /// the time it was set for (in whole milliseconds since the epoch, rounded up).
     #[inline]
     pub fn pop(&mut self, now: Instant) -> Option<(Instant, T)> {
-        self.popped = now;
-        if self.len == 0 { None } else { self.pop_armed(now) }
+        self.pop_unless(now, |_| false)
     }
 
-    fn pop_armed(&mut self, now: Instant) -> Option<(Instant, T)> {
+    /// Like [`pop`](Self::pop), but keeps the due timers for which `is_held` is true until
+    /// [`release_held`](Self::release_held). They can still be moved and cancelled.
+    #[inline]
+    pub fn pop_unless(
+        &mut self,
+        now: Instant,
+        is_held: impl Fn(T) -> bool,
+    ) -> Option<(Instant, T)> {
+        self.popped = now;
+        if self.len == 0 { None } else { self.pop_armed(now, is_held) }
+    }
+
+    /// Makes the held timers due again, in their order.
+    pub fn release_held(&mut self) {
+        self.relink(HELD);
+    }
+
+    fn pop_armed(&mut self, now: Instant, is_held: impl Fn(T) -> bool) -> Option<(Instant, T)> {
         let now_tick = ticks_down(self.elapsed(now));
         loop {
             let Some((position, tick)) = self.next_slot().filter(|&(_, tick)| tick <= now_tick)
@@ -173,21 +192,26 @@ impl<T: Copy> TimerWheel<T> {
                 return None;
             };
             self.cursor = tick;
-            if position < SLOTS {
-                let index = self.lists[position].head;
-                self.unlink(index);
+            if position >= SLOTS {
+                self.occupied[position / SLOTS] &= !(1 << (position % SLOTS));
+                self.relink(position);
+                continue;
+            }
+            let index = self.lists[position].head;
+            self.unlink(index);
+            let Entry { value, tick, .. } = self.entries[index as usize];
+            if !value.is_some_and(&is_held) {
                 let at = self.epoch + Duration::from_millis(tick);
                 return self.release(index).map(|value| (at, value));
             }
-            self.cascade(position);
+            self.append(index, HELD);
         }
     }
 
-    /// Moves every timer of a slot above level 0 to its level relative to the new cursor.
-    fn cascade(&mut self, position: usize) {
+    /// Moves every timer of a list to its level relative to the cursor.
+    fn relink(&mut self, position: usize) {
         let mut index = self.lists[position].head;
         self.lists[position] = EMPTY;
-        self.occupied[position / SLOTS] &= !(1 << (position % SLOTS));
         while index != NIL {
             let next = self.entries[index as usize].next;
             self.link(index);
@@ -254,11 +278,16 @@ impl<T: Copy> TimerWheel<T> {
     }
 
     fn link(&mut self, index: u32) {
-        let tick = self.entries[index as usize].tick;
+        // A timer that was held is behind the cursor.
+        let tick = self.entries[index as usize].tick.max(self.cursor);
         let differing = (tick ^ self.cursor) & HORIZON;
         let level = (63 - (differing | 1).leading_zeros()) / BITS;
         let slot = ((tick >> (BITS * level)) & 63) as usize;
-        let position = level as usize * SLOTS + slot;
+        self.append(index, level as usize * SLOTS + slot);
+        self.occupied[level as usize] |= 1 << slot;
+    }
+
+    fn append(&mut self, index: u32, position: usize) {
         let list = &mut self.lists[position];
         let tail = list.tail;
         list.tail = index;
@@ -270,8 +299,7 @@ impl<T: Copy> TimerWheel<T> {
         let entry = &mut self.entries[index as usize];
         entry.prev = tail;
         entry.next = NIL;
-        entry.position = u16::try_from(position).expect("LEVELS * SLOTS fits u16");
-        self.occupied[level as usize] |= 1 << slot;
+        entry.position = u16::try_from(position).expect("HELD fits u16");
     }
 
     fn unlink(&mut self, index: u32) {
@@ -287,7 +315,7 @@ impl<T: Copy> TimerWheel<T> {
         } else {
             self.entries[next as usize].prev = prev;
         }
-        if self.lists[position].head == NIL {
+        if position != HELD && self.lists[position].head == NIL {
             self.occupied[position / SLOTS] &= !(1 << (position % SLOTS));
         }
     }

@@ -53,6 +53,11 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// The owner of the server transaction that a request repeats, cancels or acknowledges.
+    pub fn owner_of_request(&self, request: &Message) -> Option<O> {
+        self.server_of(request)?.owner
+    }
+
     fn server_of(&self, message: &Message) -> Option<&Server<O>> {
         let key = self.matcher.server(message).ok()?;
         self.servers.peek(*self.by_fingerprint.get(&key)?)

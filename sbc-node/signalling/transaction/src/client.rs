@@ -72,7 +72,7 @@ enum Connection {
 
 #[derive(Debug)]
 pub(super) struct Client<O> {
-    owner: O,
+    pub(super) owner: O,
     branch: Branch,
     method: Method,
     machine: Machine,
@@ -288,13 +288,19 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Sends a request over UDP once more, apart from its timers.
-    pub fn repeat_request(&mut self, now: Instant, id: ClientId) {
+    /// Sends a new non-INVITE request over UDP once more, and begins its retransmissions after a quarter of T1.
+    pub fn hurry_request(&mut self, now: Instant, id: ClientId) {
+        let interval = self.config.timers.t1 / 4;
         if let Some(index) = self.clients.check(id.index, id.generation)
-            && self.clients.peek(index).is_some_and(|client| !is_reliable(&client.dest))
+            && let Some((_, client)) = self.clients.get(index)
+            && !is_reliable(&client.dest)
+            && let Machine::NonInvite(state @ NonInviteClient::Trying { .. }) = &mut client.machine
         {
+            *state = NonInviteClient::Trying { interval };
             self.stats.sent_retransmissions += 1;
-            self.perform_client(now, index, &[nict::Action::SendRequest], None, None);
+            let actions =
+                [nict::Action::SendRequest, nict::Action::Start(nict::Timer::E, interval)];
+            self.perform_client(now, index, &actions, None, None);
         }
     }
 
@@ -394,7 +400,7 @@ impl<O: Copy> TransactionLayer<O> {
                 }
             }
             Some(timer) => {
-                // If this timer is very late, the process has stalled and the BYE has missed its
+                // If this timer is very late, the process has stalled or the owner was paused, and the BYE has missed its
                 // retransmissions. Timer F starts again, because nothing else would end the peer's call.
                 let TimerConfig { t2, f, .. } = self.config.timers;
                 let is_repeat = timer == ClientTimer::NonInvite(nict::Timer::E);

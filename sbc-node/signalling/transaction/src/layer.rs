@@ -166,12 +166,29 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Fires every timer that is due.
     pub fn handle_tick(&mut self, now: Instant) {
-        while let Some((at, due)) = self.wheel.pop(now) {
+        self.handle_tick_unless(now, |_| false);
+    }
+
+    /// Like [`handle_tick`](Self::handle_tick), but the transactions of a paused owner neither retransmit nor
+    /// time out. Their timers wait for [`release_timers`](Self::release_timers).
+    pub fn handle_tick_unless(&mut self, now: Instant, is_paused: impl Fn(O) -> bool) {
+        loop {
+            let owner = |due| match due {
+                Due::Client(index) => self.clients.peek(index).map(|client| client.owner),
+                Due::Server(index) => self.servers.peek(index).and_then(|server| server.owner),
+            };
+            let is_held = |due| owner(due).is_some_and(&is_paused);
+            let Some((at, due)) = self.wheel.pop_unless(now, is_held) else { return };
             match due {
                 Due::Client(index) => self.client_timer(now, index, at),
                 Due::Server(index) => self.server_timer(now, index),
             }
         }
+    }
+
+    /// Must be called when an owner is no longer paused.
+    pub fn release_timers(&mut self) {
+        self.wheel.release_held();
     }
 
     /// The time at which to call [`handle_tick`](Self::handle_tick) next; may be a little early.

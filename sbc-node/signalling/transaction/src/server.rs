@@ -59,7 +59,7 @@ impl ServerTimer {
 
 #[derive(Debug)]
 pub(super) struct Server<O> {
-    owner: Option<O>,
+    pub(super) owner: Option<O>,
     key: Fingerprint,
     /// Set on the first of several merged requests.
     original: Option<Fingerprint>,

@@ -88,6 +88,7 @@ mod tests {
             let row = |next| Address { group: 1, holder: Some(id), next, prefer: None, asked: 5 };
             let mut facts = Facts {
                 lease_age: Some(Duration::ZERO),
+                term: 0,
                 state: None,
                 epoch: 0,
                 drains: 0,

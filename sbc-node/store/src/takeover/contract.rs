@@ -59,6 +59,8 @@ impl Settings {
 pub trait Host {
     /// The age of the lease's last confirmation; `None` without a lease.
     fn lease_age(&self) -> Option<Duration>;
+    /// See [`sbc_cluster::Handle::lease_term`].
+    fn lease_term(&self) -> Option<u64>;
     fn read<R>(&self, look: impl FnOnce(&Tables) -> R) -> R;
     /// The states of the members as operators see them.
     fn member_states(&self) -> BTreeMap<NodeId, NodeState> {

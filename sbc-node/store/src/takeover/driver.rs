@@ -121,6 +121,10 @@ impl<D: Devices> Host for NodeHost<D> {
         self.handle.lease_age()
     }
 
+    fn lease_term(&self) -> Option<u64> {
+        self.handle.lease_term()
+    }
+
     fn read<R>(&self, look: impl FnOnce(&Tables) -> R) -> R {
         self.handle.read(look)
     }

@@ -24,12 +24,17 @@ const MOVE_STEP: Duration = Duration::from_millis(5);
 /// The wait for calls once a cloud has moved their address: a commit can still end, but no message of
 /// a peer arrives.
 const CLOUD_PATIENCE: Duration = Duration::from_millis(25);
+/// The longest time for which a node with a lease pauses the calls of a group that no node can put on a device.
+/// Then they run again, so that their timeouts end them.
+const VACANT_MAX: Duration = Duration::from_secs(30);
 
 /// The address groups of this node's configuration.
 pub(super) struct Groups {
     /// The addresses of each group.
     groups: BTreeMap<u32, Vec<IpAddr>>,
     moves: GroupMoves,
+    /// The groups that are vacant although this node has its lease, each with the time since then.
+    vacant_since: BTreeMap<u32, Instant>,
     /// The number of the latest step of a hand-over.
     number: u64,
     /// The shards' answer to that step, which waits until `next_at`.
@@ -44,7 +49,14 @@ impl Groups {
             groups.entry(floating.group).or_default().push(floating.address);
         }
         let moves = GroupMoves::new(settings.handover);
-        Groups { groups, moves, number: 0, answer: None, next_at: now }
+        Groups {
+            groups,
+            moves,
+            vacant_since: BTreeMap::new(),
+            number: 0,
+            answer: None,
+            next_at: now,
+        }
     }
 
     /// Takes the shards' answer. One that comes after its step was given up is dropped.
@@ -74,7 +86,8 @@ impl Groups {
                 tenure => (*group, tenure),
             }
         };
-        let tenures = self.groups.iter().map(tenure).collect();
+        let mut tenures = self.groups.iter().map(tenure).collect();
+        self.limit_vacancies(step, &mut tenures);
         let patience = match (step.status.is_link_lost, step.facts.has_cloud) {
             // Without a link, no exchange that is under way can end.
             (true, _) => Duration::ZERO,
@@ -86,6 +99,17 @@ impl Groups {
         self.moves.handle(step.now, &tenures, answer, patience);
         while let Some(command) = self.moves.poll() {
             self.carry_out(step, command);
+        }
+    }
+
+    fn limit_vacancies(&mut self, step: &Step<'_, impl Host>, tenures: &mut BTreeMap<u32, Tenure>) {
+        for (group, tenure) in tenures {
+            if *tenure != Tenure::Vacant || !step.facts.has_lease() {
+                self.vacant_since.remove(group);
+            } else if step.now >= *self.vacant_since.entry(*group).or_insert(step.now) + VACANT_MAX
+            {
+                *tenure = Tenure::Elsewhere;
+            }
         }
     }
 

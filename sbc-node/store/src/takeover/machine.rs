@@ -40,6 +40,8 @@ const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 /// confirmation of the lease needs an [`Input::Tick`] too, because only a fresh one keeps the addresses.
 pub struct Takeover {
     id: NodeId,
+    /// The term of the lease at the last step; `None` if that step had no lease.
+    term: Option<u64>,
     gate: Option<CloudGate>,
     versions: VersionGate,
     parts: Parts,
@@ -58,8 +60,8 @@ enum Quorum {
     /// It has had none in time. No other node can have the calls of this run.
     Missed,
     Held,
-    /// The shards end no call that another node may have taken over. That lasts beyond the return
-    /// of the lease, until they have dropped those calls.
+    /// The shards pause the calls that another node may have taken over. That lasts beyond the return
+    /// of the lease, until they have dropped the lost calls.
     Lost,
 }
 
@@ -67,6 +69,8 @@ struct Parts {
     quorum: Quorum,
     /// The time of the last step with a lease.
     lease_seen_at: Instant,
+    /// The shards have heard of all calls that this node lost before this epoch.
+    known_epoch: u64,
     on_quorum_loss: OnQuorumLoss,
     drain: Drain,
     links: Links,
@@ -90,6 +94,7 @@ impl Takeover {
         let parts = Parts {
             quorum: Quorum::Awaited { until: now + FIRST_LEASE_WITHIN },
             lease_seen_at: now,
+            known_epoch: 0,
             on_quorum_loss: settings.on_quorum_loss,
             drain: Drain::new(),
             links: Links::new(settings.addresses.iter().map(|floating| floating.device.clone())),
@@ -107,6 +112,7 @@ impl Takeover {
         };
         Takeover {
             id,
+            term: None,
             gate: CloudGate::new(settings),
             versions: VersionGate::default(),
             parts,
@@ -119,10 +125,12 @@ impl Takeover {
     /// Takes an input, and then a step towards what the tables and the lease demand.
     pub fn handle(&mut self, now: Instant, host: &impl Host, input: Input) {
         let mut facts = Facts::read(self.id, host);
-        // The lease may be back already, but a shard may wait for the end of the gap.
-        if matches!(input, Input::Event(Event::QuorumLost | Event::Stopped { .. })) {
+        // Each lapse gets a step without a lease, even if the lease is back already.
+        let has_lapsed = self.term.is_some_and(|term| term != facts.term);
+        if has_lapsed || matches!(input, Input::Event(Event::Stopped { .. })) {
             facts.lease_age = None;
         }
+        self.term = facts.lease_age.map(|_| facts.term);
         facts.fitness =
             self.versions.judge(now, host.own_version(), facts.has_lease(), facts.version);
         self.status.is_behind = facts.fitness == Fitness::Behind;
@@ -205,7 +213,7 @@ impl Parts {
                 }
             }
             // The events about the calls that have moved to other nodes come before this one.
-            Event::QuorumRegained => self.regain_quorum(step),
+            Event::QuorumRegained => self.known_epoch = step.facts.epoch,
             Event::Reloaded => {
                 self.audit.hurry(step.now);
                 self.declarations.hurry(step.now);
@@ -265,7 +273,7 @@ impl Parts {
 
     fn note_census(&mut self, step: &mut Step<'_, impl Host>, shards: Option<&[Census]>) {
         if self.audit.note_census(step, self.declarations.passing(), shards) {
-            self.regain_quorum(step);
+            self.known_epoch = step.facts.epoch;
         }
         // The admin service also opens and closes the shards, and the two commands may have crossed.
         self.drain.follow(step);
@@ -355,9 +363,11 @@ impl Parts {
         if step.facts.has_lease() {
             self.lease_seen_at = step.now;
         }
+        let confirmation = CoreCommand::MajorityBack { term: step.facts.term };
         match (self.quorum, step.facts.has_lease()) {
-            (Quorum::Awaited { .. }, true) => {
+            (Quorum::Awaited { .. } | Quorum::Missed, true) => {
                 self.quorum = Quorum::Held;
+                step.broadcast(confirmation);
                 step.broadcast(CoreCommand::FirstLease);
             }
             (Quorum::Awaited { until }, false) if step.now >= until => {
@@ -365,29 +375,24 @@ impl Parts {
                 tracing::warn!("no quorum since the start: calls are unprotected");
                 step.broadcast(CoreCommand::MajorityLost(step.now));
             }
-            (Quorum::Missed, true) => {
-                self.quorum = Quorum::Held;
-                step.broadcast(CoreCommand::MajorityBack);
-                step.broadcast(CoreCommand::FirstLease);
-            }
             (Quorum::Held, false) => {
                 self.quorum = Quorum::Lost;
                 tracing::error!("no quorum: calls are unprotected from here on");
                 // The process may have stood still since its last step.
                 step.broadcast(CoreCommand::MajorityLost(self.lease_seen_at));
             }
+            // A node loses calls only with its epoch.
+            (Quorum::Lost, true) if step.facts.epoch == self.known_epoch => {
+                self.quorum = Quorum::Held;
+                tracing::info!("quorum regained");
+                step.broadcast(confirmation);
+            }
             (Quorum::Awaited { .. } | Quorum::Missed, false)
             | (Quorum::Held, true)
             | (Quorum::Lost, _) => {}
         }
-    }
-
-    /// The shards have dropped the calls that other nodes have taken over.
-    fn regain_quorum(&mut self, step: &mut Step<'_, impl Host>) {
-        if self.quorum == Quorum::Lost && step.facts.has_lease() {
-            self.quorum = Quorum::Held;
-            tracing::info!("quorum regained");
-            step.broadcast(CoreCommand::MajorityBack);
+        if self.quorum == Quorum::Held {
+            self.known_epoch = step.facts.epoch;
         }
     }
 

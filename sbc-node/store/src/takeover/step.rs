@@ -17,6 +17,8 @@ const PROPOSE_AGAIN: Duration = Duration::from_millis(50);
 pub(super) struct Facts {
     /// The age of the lease's last confirmation; `None` without a lease.
     pub(super) lease_age: Option<Duration>,
+    /// The term of the lease, if there is one.
+    pub(super) term: u64,
     /// This node's state; `None` if it is not a member.
     pub(super) state: Option<NodeState>,
     /// Rises each time this node loses its addresses and calls.
@@ -45,9 +47,11 @@ pub(super) struct Facts {
 impl Facts {
     pub(super) fn read(id: NodeId, host: &impl Host) -> Facts {
         // The lease comes first: it is granted only once the tables have every change of an owner.
-        let lease_age = host.lease_age();
+        let term = host.lease_term();
+        let lease_age = term.and_then(|_| host.lease_age());
         host.read(|tables| Facts {
             lease_age,
+            term: term.unwrap_or(0),
             state: tables.node(id).map(|node| node.state),
             epoch: tables.node(id).map_or(0, |node| node.epoch),
             drains: tables.node(id).map_or(0, |node| node.drains),

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io::Read;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -94,8 +94,6 @@ impl Machine for Echo {
 #[derive(Default)]
 pub(crate) struct Membership {
     pub lacks_lease: AtomicBool,
-    /// Another node holds the addresses, and sends from them on request.
-    pub is_taken_over: AtomicBool,
 }
 
 struct TestNode {
@@ -114,16 +112,8 @@ impl NodeHandle for TestNode {
         self.resolver.as_ref().is_some_and(|s| s.try_send(request).is_ok())
     }
 
-    fn send_by_holder(&mut self, flow: &Flow, _: &Bytes) -> Option<bool> {
-        self.is_held_elsewhere(flow.local.ip()).then_some(true)
-    }
-
-    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
-        self.membership.is_taken_over.load(Ordering::Relaxed)
-    }
-
-    fn has_lease(&self) -> bool {
-        !self.membership.lacks_lease.load(Ordering::Relaxed)
+    fn lease_term(&self) -> Option<u64> {
+        (!self.membership.lacks_lease.load(Ordering::Relaxed)).then_some(0)
     }
 
     fn next_input(&mut self) -> Option<Input> {

@@ -111,4 +111,8 @@ impl CallService for Prepaid {
         cx.report(WatchReport::Charged(call.id(), state, cx.clock()));
         Vec::new()
     }
+
+    fn after_outage(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {
+        self.after_event(cx, call);
+    }
 }

@@ -70,11 +70,7 @@ impl Facts {
     }
 
     /// The facts of an unanswered call, from its record.
-    pub(crate) fn restored_early(
-        record: &ReplicatedCall,
-        early: &ReplicatedSetup,
-        written: Written,
-    ) -> Facts {
+    pub(crate) fn restored_early(record: &ReplicatedCall, early: &ReplicatedSetup) -> Facts {
         let failed = early.failed.iter().map(|failed| CdrAttempt {
             trunk: failed.trunk.as_str().into(),
             peer: failed.peer,
@@ -89,7 +85,7 @@ impl Facts {
             ringing_ms: early.ringing_ms,
             attempts: failed.collect(),
             has_members: early.group.is_some() || had_members,
-            written,
+            written: Written::Committed,
             ..Facts::new(record.started_ms, record.dialled.as_str().into(), record.billing.clone())
         }
     }

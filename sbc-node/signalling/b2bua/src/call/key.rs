@@ -17,6 +17,14 @@ impl CallKey {
     }
 }
 
+/// The part that a user's phone has in a call.
+#[derive(Clone, Copy, Debug)]
+pub enum PhoneParty {
+    Leg(Side),
+    /// The phone is being called.
+    Called,
+}
+
 /// The call and the dialog that a local tag belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DialogRef {

@@ -181,14 +181,33 @@ pub enum Step {
     Silent {
         call: CallKey,
     },
-    /// The records have the hand-over, or will have it.
-    Confirmed {
-        by: CallKey,
-    },
     /// The call with the REFER has ended.
     Abandoned {
         call: Taker,
     },
+}
+
+impl Step {
+    /// The calls of this shard that the step changes.
+    pub(crate) fn calls(&self) -> [Option<CallKey>; 2] {
+        match *self {
+            Step::Progress { by: call, .. }
+            | Step::Failed { by: call, .. }
+            | Step::AgentAnswered { by: call }
+            | Step::Joined { by: call, .. }
+            | Step::Silent { call }
+            | Step::HandOver { by: call, call: Taker::Referring(_) }
+            | Step::Abandoned { call: Taker::Target(call) } => [Some(call), None],
+            Step::Answered { by, call } | Step::HandOver { by, call: Taker::Target(call) } => {
+                [Some(by), Some(call)]
+            }
+            // A running call has made these steps, and any other call gets a message of its own.
+            Step::Begin(_)
+            | Step::Claim(..)
+            | Step::Withdraw(_)
+            | Step::Abandoned { call: Taker::Referring(_) } => [None, None],
+        }
+    }
 }
 
 /// A call to make to a transfer target.

@@ -14,10 +14,10 @@ use crate::call::{
     CallKey, CallTimer, Established, Facts, Leg, Phase, Redirections, Replica, Setup, slot,
 };
 use crate::contract::{
-    AdoptMode, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup, Written,
+    AdoptMode, EndCause, EndedBy, Event, Input, ReplicatedCall, ReplicatedEnd, ReplicatedSetup,
 };
 use crate::dialogs::UserAgent;
-use crate::env::{Cx, Purpose};
+use crate::env::{Cx, Deferred, Purpose};
 use crate::ids::ShardHint;
 use crate::inbound::originator::Originator;
 use crate::inbound::permission;
@@ -49,8 +49,11 @@ impl CallTable {
     /// Carries on a call of another node.
     pub fn adopt(&mut self, cx: &mut Cx<'_>, record: Box<ReplicatedCall>, mode: AdoptMode) {
         let Some((mut record, mode)) = join::adopt_at_its_shard(cx, record, mode) else { return };
-        let is_here = self.find(record.id).is_some() || cx.env.node.groups.is_suspended(record.id);
-        if is_here || self.has_ended(record.id) {
+        if self.find(record.id).is_some() || self.has_ended(record.id) {
+            return;
+        }
+        if cx.env.node.groups.is_in_transit(record.group()) {
+            cx.env.node.gate.adoptions.insert(record.id, (record, mode));
             return;
         }
         if cx.env.tracer.traces(record.id) {
@@ -65,7 +68,7 @@ impl CallTable {
             // The callee would be called again for a caller that has long hung up.
             (Some(_), _) if unserved_ms > PATIENCE_MS => Some(ABANDONED),
             (Some(early), AdoptMode::Address) if !is_cut_off => {
-                self.adopt_early(cx, &record, early, Written::Committed);
+                self.adopt_early(cx, &record, early);
                 if self.find(record.id).is_some() || self.has_ended(record.id) {
                     return;
                 }
@@ -82,13 +85,7 @@ impl CallTable {
     }
 
     /// Carries on an unanswered call of another node, whose addresses have moved to this node.
-    pub(crate) fn adopt_early(
-        &mut self,
-        cx: &mut Cx<'_>,
-        record: &ReplicatedCall,
-        early: &ReplicatedSetup,
-        written: Written,
-    ) {
+    fn adopt_early(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall, early: &ReplicatedSetup) {
         let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
             let server = AdoptedServer {
                 flow: found.flow,
@@ -121,7 +118,7 @@ impl CallTable {
                 if let Some(progress) = &early.group {
                     setup.resume_group(cx, progress);
                 }
-                restored_early_call(cx, key, record, early, written, setup, found)
+                restored_early_call(cx, key, record, early, setup, found)
             })?;
             cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
             Some((key, branches))
@@ -162,13 +159,16 @@ impl CallTable {
 
     /// Sends the BYEs of a call that another process has ended. The call is not restored, because a write
     /// would bring its record back.
-    pub fn repeat_byes(&self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+    pub fn repeat_byes(&self, cx: &mut Cx<'_>, record: Box<ReplicatedCall>) {
         if record.early.is_some() || self.find(record.id).is_some() {
             return;
         }
+        if cx.env.node.groups.is_in_transit(record.group()) {
+            return cx.env.node.gate.defer(Deferred::Input(Input::RepeatByes(record)));
+        }
         for known in [&record.a, &record.b] {
             let Some(mut leg) = restored_leg(cx, known) else { continue };
-            leg.dialog.inherit(age_step(cx, record), None, None);
+            leg.dialog.inherit(age_step(cx, &record), None, None);
             let mut agent = UserAgent::without_call(&mut leg, ShardHint(record.shard_hash));
             if known.connection {
                 agent.lose_connection(cx);
@@ -354,11 +354,10 @@ fn restored_early_call(
     key: CallKey,
     record: &ReplicatedCall,
     early: &ReplicatedSetup,
-    written: Written,
     setup: Box<Setup>,
     mut found: ParsedRecord,
 ) -> Box<Call> {
-    let facts = Facts::restored_early(record, early, written);
+    let facts = Facts::restored_early(record, early);
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
     let caller = permission::count(cx, record.billing.user.as_deref(), setup.search.plan.called());

@@ -18,6 +18,10 @@ impl CallTable {
         control: &Control,
     ) -> Result<(), Obstacle> {
         let key = self.key_of(id).ok_or(Obstacle::Unknown)?;
+        if cx.env.node.gate.is_paused(key) {
+            let lacks_majority = cx.env.node.lacks_majority();
+            return Err(if lacks_majority { Obstacle::NoMajority } else { Obstacle::Busy });
+        }
         self.with(cx, key, |call, cx| call.control(cx, control)).ok_or(Obstacle::Unknown)?
     }
 }

@@ -2,7 +2,7 @@
 //! that concern the rest of the call, which are its recording, its exchanges and its phase.
 
 use super::call::Call;
-use super::hand_over::{commit_withheld, refuses_answer};
+use super::hand_over::refuses_answer;
 use super::{CallTable, acceptance};
 use crate::call::{
     Answered, Awaited, CallKey, FinalRefusal, Initiation, Leg, Phase, SigningId, Stage, Step,
@@ -63,7 +63,11 @@ impl CallTable {
         }
         let found = service::find(cx, |service| service.consultation(cx, &request.message));
         let Some((_, consultation)) = found else { return Ok(None) };
-        let consulting_call = self.consulting_call(cx, &consultation?).ok_or(Rejection(403, ""))?;
+        let consultation = consultation?;
+        if cx.env.node.gate.is_paused(consultation.call) {
+            return Err(Rejection(503, ""));
+        }
+        let consulting_call = self.consulting_call(cx, &consultation).ok_or(Rejection(403, ""))?;
         Ok(Some(consulting_call))
     }
 
@@ -346,7 +350,6 @@ impl Call {
                 {
                     b.acknowledge_again(cx, message);
                 }
-                commit_withheld(self, cx);
             }
             200..=299 => {
                 if refuses_answer(self, cx, number, message) {

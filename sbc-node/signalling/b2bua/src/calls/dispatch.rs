@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::call::Call;
-use super::hand_over::suspends_in_transit;
+use super::gate::{defer_message, may_be_taken_over};
 use super::{CallTable, bye};
 use crate::call::{
     CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, Leg, PendingRequest, Phase, Recipient,
@@ -13,11 +13,11 @@ use crate::call::{
 };
 use crate::call_id::CallId;
 use crate::contract::{
-    ClockStep, Command, EndCause, EndedBy, GatherEnd, ResolveError, ResolveId, StoreId,
+    ClockStep, Command, EndCause, EndedBy, GatherEnd, Input, ResolveError, ResolveId, StoreId,
 };
 use crate::dialogs::hang_up_stray;
-use crate::env::{Cx, GroupState, Purpose, ResolveFor, TIMER_LEFT, Timer};
-use crate::in_dialog::commit::{continue_change, may_retry, retry_withheld_changes};
+use crate::env::{Cx, Deferred, GroupState, Purpose, ResolveFor, TIMER_LEFT, Timer};
+use crate::in_dialog::commit::continue_change;
 use crate::in_dialog::transfer;
 use crate::inbound::demands;
 use crate::media::{MediaId, Side, SrtpKeys};
@@ -31,7 +31,7 @@ use crate::replica::is_writable;
 use crate::served;
 use crate::service;
 use crate::sip::{HeaderName, Message, Method, picture_update};
-use crate::takeover::hand_over::{confirming_write, is_in_transit};
+use crate::takeover::hand_over::confirming_write;
 use crate::takeover::rebind::{flow_of_device, flow_of_peer};
 use crate::transaction::ServerId;
 use crate::view::{CallView, CallViews};
@@ -66,6 +66,11 @@ impl CallTable {
             let out = cx.response(&pending.request, &flow, 481, "", None);
             return cx.respond(Recipient::none(), server, 481, out.finish());
         };
+        // The call may have paused while the request was waiting for a lookup.
+        if cx.env.node.gate.is_paused(dialog.call) {
+            cx.env.txn.forget(server);
+            return defer_message(cx, &flow, &pending.request);
+        }
         cx.own_server(server, Purpose::Invite { call: dialog.call, attempt: 0 });
         let refers = pending.request.method() == Some(&Method::Refer);
         let referral = refers.then(|| Referral::of(self, cx, server, &pending.request));
@@ -225,6 +230,9 @@ impl CallTable {
     /// A client transaction of a call ended without a final response.
     /// A request had no answer in time, or could not be sent for the reason in `error`.
     pub fn client_failed(&mut self, cx: &mut Cx<'_>, purpose: Purpose, error: Option<SendError>) {
+        if cx.env.node.gate.pauses(purpose, &cx.env.dialogs) {
+            return cx.env.node.gate.defer(Deferred::FailedRequest(purpose, error));
+        }
         let status = if error.is_some() { 503 } else { 408 };
         match purpose {
             Purpose::Invite { call, attempt } => {
@@ -261,7 +269,6 @@ impl CallTable {
             return self.relays.subscriptions.timer(cx, timer.call);
         }
         self.with(cx, timer.call, |call, cx| match timer.what {
-            CallTimer::Attempt(_) if suspends_in_transit(call, cx) => {}
             CallTimer::Attempt(number) => match call.dialer() {
                 Some(mut dialer) => dialer.attempt_timer(cx, number),
                 None => cx.bug(TIMER_LEFT),
@@ -352,6 +359,10 @@ impl CallTable {
     /// Another shard has a connection from a trunk's peer: lost legs to that peer use it.
     pub fn peer_found(&mut self, cx: &mut Cx<'_>, flow: &Flow) {
         for (call, side) in cx.env.peers.answered(flow) {
+            // A paused call searches again when it resumes.
+            if cx.env.node.gate.is_paused(call) {
+                continue;
+            }
             self.with(cx, call, |call, cx| {
                 call.bridge().rebind(cx, side, |leg| flow_of_peer(leg, *flow))
             });
@@ -365,9 +376,7 @@ impl CallTable {
                 call.recordings.commit_ended(id);
                 continue_change(&mut call.bridge(), cx, id, replicated);
                 bye::answer_stored(call, cx, id);
-                // If the write has failed in transit, the next holder of the address may undo the transfer.
-                let may_confirm = replicated || !is_in_transit(cx, call.view());
-                if confirming_write(call.view()) == Some(id) && may_confirm {
+                if confirming_write(call.view()) == Some(id) {
                     cx.env.stats.unreplicated += u64::from(!replicated);
                     transfer::confirm(&mut call.bridge());
                 }
@@ -419,21 +428,6 @@ impl CallTable {
         });
     }
 
-    pub fn conn_closed(&mut self, cx: &mut Cx<'_>, conn: ConnId) {
-        for key in cx.env.dialogs.calls_by(conn) {
-            self.with(cx, key, |call, cx| {
-                // The requests of a leg that used this connection now go to its Contact, or wait.
-                for side in Side::BOTH {
-                    if let Some(mut agent) = call.agent(side)
-                        && agent.leg.connection() == Some(conn)
-                    {
-                        agent.lose_connection(cx);
-                    }
-                }
-            });
-        }
-    }
-
     pub fn command(&mut self, cx: &mut Cx<'_>, command: &Command) {
         let hang_up = |call: &mut Call, cx: &mut Cx<'_>, cause| {
             call.end(cx, EndedBy::Sbc(cause), None, Some("SIP;cause=503;text=\"Hung up\""));
@@ -445,50 +439,29 @@ impl CallTable {
                 }
             }
             Command::HangupAll => {
-                for group in cx.env.node.groups.with_suspended() {
-                    self.resume(cx, group, &[]);
+                // The backlog comes first, because it may have a peer's BYE.
+                if self.resume(cx, |call, cx| !may_be_taken_over(call, cx)) {
+                    let again = Input::Command(Command::HangupAll);
+                    return cx.env.node.gate.defer(Deferred::Input(again));
                 }
-                for key in self.keys_where(|_| true) {
+                for key in self.running_where(cx, |_| true) {
                     self.with(cx, key, |call, cx| hang_up(call, cx, EndCause::Shutdown));
                 }
             }
             Command::Forget(id) => self.forget_call(cx, *id),
-            Command::EndedElsewhere(id) => {
-                if let Some(key) = self.key_of(*id) {
-                    self.with(cx, key, Call::repeat_byes);
-                }
-                self.forget_call(cx, *id);
-            }
+            Command::EndedElsewhere(id) => self.end_elsewhere(cx, *id),
             Command::Group { group, change } => {
                 self.group_changed(cx, *group, change);
-                for key in self.keys_where(|call| may_retry(call, cx)) {
-                    self.with(cx, key, |call, cx| retry_withheld_changes(&mut call.bridge(), cx));
-                }
                 self.write_unconfirmed(cx);
             }
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
             Command::FirstLease => self.write_again(cx, |_, replica, _| replica.is_undated),
-            Command::MajorityLost(at) => _ = cx.env.node.majority_lost_at.get_or_insert(*at),
-            Command::MajorityBack => {
-                let lost_at = cx.env.node.majority_lost_at.take();
-                cx.users.held_registers.majority_is_back();
-                let waits =
-                    |call: CallView<'_>| call.phase.up().is_some_and(|up| up.put_off.is_some());
-                for key in self.keys_where(waits) {
-                    self.with(cx, key, |call, cx| {
-                        let put_off = call.phase.up_mut().and_then(|up| up.put_off.take());
-                        // Media may be back, and the anchor reports its timeout again if not.
-                        if let Some(end) = put_off.filter(|end| end.cause != EndCause::MediaTimeout)
-                        {
-                            call.end(cx, EndedBy::Sbc(end.cause), end.gone, end.reason.as_deref());
-                        }
-                    });
-                }
-                if let Some(lost_at) = lost_at {
-                    self.note_outage(cx, lost_at);
-                }
-                self.write_unconfirmed(cx);
+            Command::MajorityLost(at) => {
+                self.pause(cx, |_| true);
+                let lost_at = cx.env.node.groups.majority_lost_at.get_or_insert(*at);
+                *lost_at = (*lost_at).min(*at);
             }
+            Command::MajorityBack { .. } => self.majority_is_back(cx),
             Command::MissedTime(missed) => {
                 if let Some(step) = ClockStep::of_missed(*missed, cx.env.clock.offset_ms) {
                     self.step_clock(step);
@@ -497,6 +470,24 @@ impl CallTable {
             Command::Drain(on) => cx.env.node.is_draining = *on,
             Command::Trace { call, on } => cx.env.tracer.watch(*call, *on),
         }
+    }
+
+    fn majority_is_back(&mut self, cx: &mut Cx<'_>) {
+        cx.users.held_registers.majority_is_back();
+        let Some(lost_at) = cx.env.node.groups.majority_lost_at.take() else { return };
+        let waits = |call: CallView<'_>| call.phase.up().is_some_and(|up| up.put_off.is_some());
+        for key in self.running_where(cx, waits) {
+            self.with(cx, key, |call, cx| {
+                let put_off = call.phase.up_mut().and_then(|up| up.put_off.take());
+                // Media may be back, and the anchor reports its timeout again if not.
+                if let Some(end) = put_off.filter(|end| end.cause != EndCause::MediaTimeout) {
+                    call.end(cx, EndedBy::Sbc(end.cause), end.gone, end.reason.as_deref());
+                }
+            });
+        }
+        self.note_outage(cx, lost_at);
+        self.resume_decided(cx);
+        self.write_unconfirmed(cx);
     }
 
     /// Writes the calls whose last write may have failed, if the node is able to again.
@@ -510,7 +501,7 @@ impl CallTable {
         is_due: impl Fn(CallView<'_>, &Replica, &Cx<'_>) -> bool,
     ) {
         let replica = |key: CallKey| &self.slots[key.index as usize].replica;
-        for key in self.keys_where(|call| is_due(call, replica(call.key), cx)) {
+        for key in self.running_where(cx, |call| is_due(call, replica(call.key), cx)) {
             self.with(cx, key, |call, _| call.replica.outdate());
         }
     }
@@ -520,6 +511,17 @@ impl CallTable {
 const MEDIA_RETURNS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Call {
+    /// The requests of a leg that has used this connection now go to its Contact, or wait.
+    pub(super) fn lose_connection(&mut self, cx: &mut Cx<'_>, conn: ConnId) {
+        for side in Side::BOTH {
+            if let Some(mut agent) = self.agent(side)
+                && agent.leg.connection() == Some(conn)
+            {
+                agent.lose_connection(cx);
+            }
+        }
+    }
+
     /// Checks the CSeq of a request inside one of the call's dialogs and passes it to
     /// its operation.
     fn dialog_request(

@@ -5,7 +5,7 @@ use crate::call::{
     ExchangeKind, Facts, FinalRefusal, Leg, PendingRefusal, Phase, PutOff, SessionFailure, Step,
 };
 use crate::contract::{CdrLeg, EndCause, EndedBy, Event, Record, Written};
-use crate::dialogs::double_unrecorded_bye;
+use crate::dialogs::hurry_unrecorded_bye;
 use crate::ending::cdr::cdr_of;
 use crate::ending::last_record;
 use crate::env::Cx;
@@ -50,6 +50,12 @@ impl Call {
     pub(super) fn end_by_peer(&mut self, cx: &mut Cx<'_>, side: Side, request: &Message) {
         let headers =
             EndHeaders { reason: request.header(HeaderName::Reason), request: Some(request) };
+        // The time for which a BYE has waited at the gate is not billed.
+        if let Some((came_at, answered_ms)) =
+            cx.env.node.gate.replayed_from.zip(self.facts.answered_ms())
+        {
+            self.facts.hung_up(cx.env.clock.unix_ms(came_at).max(answered_ms));
+        }
         self.end_with(cx, EndedBy::side(side), Some(side), headers);
         // A BYE that has to be sent again needs its headers.
         if let Phase::Ending(ending) = &mut self.phase {
@@ -242,7 +248,7 @@ impl Call {
             self.bridge().send_bye(cx, Side::B, headers);
             let bye = self.exchanges.iter().find(|exchange| exchange.kind == ExchangeKind::Bye);
             if let Some((bye, b)) = bye.zip(self.view().leg(Side::B)) {
-                double_unrecorded_bye(cx, bye.request.client(), b.group);
+                hurry_unrecorded_bye(cx, bye.request.client(), b.group);
             }
         }
         if is_stored {

@@ -131,7 +131,7 @@ impl Call {
     /// event, so no operation arms or disarms a timer of a dialog.
     pub(super) fn update_dialogs(&mut self, cx: &mut Cx<'_>) {
         let mut deadline = dialogs_deadline(self);
-        if deadline.is_some_and(|at| at <= cx.now) {
+        if deadline.is_some_and(|at| at <= cx.now) && !cx.env.node.gate.holds_deadlines {
             while let Some(number) = self.exchanges.overdue(cx.now) {
                 self.bridge().cancel_reinvite(cx, number, None);
             }

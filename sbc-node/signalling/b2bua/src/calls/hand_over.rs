@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use super::CallTable;
 use super::call::Call;
-use crate::call::{self, Awaited, CallKey, Committing, Exchange, ExchangeKind, Leg, Phase};
+use crate::call::{CallKey, Exchange, ExchangeKind, Leg, Phase};
 use crate::call_id::CallId;
 use crate::contract::{
-    EndCause, EndedBy, GroupChange, HandOverRound, Record, ReplicatedCall, StoreId, Written,
+    EndCause, EndedBy, GroupChange, HandOverRound, Input, Record, ReplicatedCall, Written,
 };
-use crate::dialogs::{UserAgent, hang_up_stray};
-use crate::env::{Cx, GroupState};
+use crate::dialogs::hang_up_stray;
+use crate::env::{Cx, Deferred, GroupState, Location};
 use crate::media::Side;
+use crate::restore::leg_record;
 use crate::sip::Message;
 use crate::takeover::hand_over::{
-    Step, confirming_write, end_transit, group_of, has_media_address, is_in_transit, legs,
-    media_group, next_step, receive_again, waiting_invites, withheld,
+    Step, group_of, has_media_address, legs, media_group, next_step, pass_on_postponed,
+    waiting_invites,
 };
 use crate::view::{CallView, CallViews};
 
@@ -26,26 +27,32 @@ const ADDRESS_MOVED: &str = "SIP;cause=503;text=\"Address moved\"";
 const FAILURES_AFTER: Duration = Duration::from_millis(50);
 
 impl CallTable {
-    /// Suspends or ends the unanswered calls of groups that leave. Returns the number of calls that
+    /// Writes and pauses, or ends, the unanswered calls of groups that leave. Returns the number of calls that
     /// need another round.
     pub fn hand_over(&mut self, cx: &mut Cx<'_>, groups: &[u32], round: HandOverRound) -> usize {
         for group in groups {
-            cx.env.node.groups.set(*group, GroupState::Leaving);
+            // A group whose addresses have not come back since a lapse has nothing to hand over.
+            if !cx.env.node.groups.is_in_transit(*group) {
+                cx.env.node.groups.set(*group, Location::Leaving);
+            }
         }
         // The follow-up writes the CSeq of a takeover's re-INVITE that is still open.
         let is_moving = |leg: &Leg| leg.moved && groups.contains(&leg.group);
-        for key in self.keys_where(|call| legs(call).any(is_moving)) {
+        for key in self.running_where(cx, |call| legs(call).any(is_moving)) {
             self.with(cx, key, |_, _| ());
         }
-        let keys = self.keys_where(|call| next_step(cx, call, round) != Step::Stay);
+        let keys = self.running_where(cx, |call| next_step(cx, call, round) != Step::Stay);
         let waiting = keys.into_iter().filter(|key| !self.hand_over_call(cx, *key, round)).count();
         if round == HandOverRound::Last {
-            for group in groups {
-                cx.env.node.groups.begin_transit(*group);
-            }
+            groups.iter().for_each(|group| self.begin_transit(cx, *group));
             return 0;
         }
         waiting + waiting_invites(cx)
+    }
+
+    fn begin_transit(&self, cx: &mut Cx<'_>, group: u32) {
+        self.pause(cx, |lost| lost == group);
+        cx.env.node.groups.begin_transit(group);
     }
 
     /// Returns false if the call needs another round.
@@ -55,7 +62,12 @@ impl CallTable {
             match next_step(cx, call, round) {
                 Step::Stay => break,
                 Step::Wait => return false,
-                Step::Suspend => self.with(cx, key, suspend),
+                Step::Suspend => {
+                    if self.with(cx, key, write_ringing) == Some(true) {
+                        cx.env.node.gate.pause(key);
+                    }
+                    break;
+                }
                 Step::Cancel(number) => {
                     self.with_dialer(cx, key, |dialer, cx| dialer.cancel_attempt(cx, number, 480))
                 }
@@ -73,134 +85,98 @@ impl CallTable {
     pub(crate) fn group_changed(&mut self, cx: &mut Cx<'_>, group: u32, change: &GroupChange) {
         match change {
             GroupChange::Held => {
+                // The failures that were sent while the group was away are lost, and a peer that has a 100 does
+                // not repeat its request. Their timers may take 4 s more, and the group may move on by then.
                 if cx.env.node.groups.is_in_transit(group) {
-                    self.repeat_final_responses(cx, group);
-                    let is_waiting = |call: CallView<'_>| {
-                        group_of(call) == group
-                            && call.setup().is_none()
-                            && !call.exchanges.is_empty()
-                    };
-                    for key in self.keys_where(is_waiting) {
-                        self.with(cx, key, |call, cx| call.bridge().resend_over_connections(cx));
-                    }
+                    cx.env.txn.repeat_failures(cx.now, FAILURES_AFTER);
                 }
-                let owed = cx.env.node.groups.take_owed_byes(group);
-                end_transit(cx, group, GroupState::Here);
-                for (mut leg, hint) in owed {
-                    UserAgent::without_call(&mut leg, hint).repeat_bye(cx);
-                }
-                self.resume(cx, group, &[]);
-                for key in self.keys_where(|call| withheld(cx, call).is_some()) {
-                    self.with(cx, key, commit_withheld);
-                }
-                for (by, store) in self.unconfirmed_transfers(group) {
-                    if cx.env.waiters.writer(store).is_none() {
-                        self.with(cx, by, |_, cx| {
-                            cx.env.transfers.push_back(call::Step::Confirmed { by });
-                        });
-                    }
-                }
+                cx.env.node.groups.set(group, Location::Here);
             }
-            GroupChange::Lost => cx.env.node.groups.begin_transit(group),
-            GroupChange::Moved { calls } | GroupChange::Returned { calls } => {
-                end_transit(cx, group, GroupState::Absent);
-                self.resume(cx, group, calls);
-                let is_back = matches!(change, GroupChange::Returned { .. });
-                self.end_left_behind(cx, group, calls, is_back);
-                for (by, _) in self.unconfirmed_transfers(group) {
-                    // A call that is still here at a return has been at no other node, or `Command::Forget`
-                    // would have dropped it. So this node must release the transferor of a committed transfer.
-                    let transfer = self.get(by).and_then(|call| call.phase.transfer());
-                    if !(is_back && transfer.is_some_and(|transfer| transfer.is_committed)) {
-                        self.with(cx, by, Call::leave);
-                    }
-                }
+            GroupChange::Lost => return self.begin_transit(cx, group),
+            GroupChange::Moved { calls } => {
+                cx.env.node.groups.set(group, Location::Elsewhere);
+                self.settle_group(cx, group, calls, false);
             }
+            // The group stays in transit until `Held`.
+            GroupChange::Returned { calls } => return self.settle_group(cx, group, calls, true),
         }
+        self.resume_decided(cx);
+        pass_on_postponed(cx, group);
     }
 
-    /// Repeats the final responses to INVITEs that have no ACK.
-    ///
-    /// Those that were sent while the group was away are lost, and a peer that has a 100 does not
-    /// repeat its request. The timer may take 4 s more. If the group moves on in that time, the peer
-    /// never gets its response.
-    fn repeat_final_responses(&mut self, cx: &mut Cx<'_>, group: u32) {
-        cx.env.txn.repeat_failures(cx.now, FAILURES_AFTER);
-        let is_waiting = |leg: &Leg| leg.group == group && leg.dialog.awaits_ack();
-        for key in self.keys_where(|call| legs(call).any(is_waiting)) {
-            self.with(cx, key, |call, cx| {
-                for side in Side::BOTH {
-                    if let Some(leg) = call.leg_mut(side) {
-                        leg.dialog.repeat_ok_now(cx.now);
-                    }
-                }
-            });
+    /// Another node has a group, or has had it if it `is_back`. Settles the calls about which `Command::Forget` may
+    /// say nothing, because their last write is in doubt. `recorded` are those that the tables have.
+    fn settle_group(&mut self, cx: &mut Cx<'_>, group: u32, recorded: &[CallId], is_back: bool) {
+        // The records decide about a transfer. At a return, no other node has had a call that is still here.
+        let is_in_doubt = |call: CallView<'_>| {
+            let Some(transfer) = call.phase.unconfirmed_transfer() else { return false };
+            let is_committed = |write| transfer.is_committed || cx.env.node.gate.has_commit(write);
+            group_of(call) == group
+                && transfer.commit.is_some_and(|write| !(is_back && is_committed(write)))
+        };
+        for key in self.keys_where(is_in_doubt) {
+            self.forget_call(cx, key.id);
         }
-    }
-
-    /// The calls of a group whose transferor waits for a write, each with that write.
-    fn unconfirmed_transfers(&self, group: u32) -> Vec<(CallKey, StoreId)> {
-        let of_group = self.iter().filter(|call| group_of(*call) == group);
-        of_group.filter_map(|call| Some((call.key, confirming_write(call)?))).collect()
-    }
-
-    /// Restores the suspended calls of a group that are not among those that have `moved`, and handles
-    /// the messages that have waited.
-    pub(crate) fn resume(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId]) {
-        let suspended = cx.env.node.groups.take_suspended(group);
-        for (id, record) in suspended.records {
-            if let Some(early) = &record.early
-                && moved.binary_search(&id).is_err()
-            {
-                self.adopt_early(cx, &record, early, Written::Unsure);
-            }
-        }
-        for (flow, data) in suspended.parked {
-            receive_again(cx, flow, data);
-        }
-    }
-
-    /// Ends the calls of a group whose media has gone to a node that has no record of them. If the group
-    /// `is_back`, their callers get the refusal after [`FAILURES_AFTER`].
-    fn end_left_behind(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId], is_back: bool) {
-        if !cx.env.config.calls.anchor_media {
-            return;
-        }
-        // A committed call has moved with its record, and `Command::Forget` says so.
         let keys = self.keys_where(|call| {
             call.facts.written() != Written::Committed
                 && group_of(call) == group
                 && legs(call).any(|leg| media_group(cx, leg) == group)
         });
         for key in keys {
-            if moved.binary_search(&key.id).is_ok() {
+            if recorded.binary_search(&key.id).is_err() {
+                self.end_left_behind(cx, key, is_back);
+            } else if !is_back {
                 self.forget_call(cx, key.id);
-                continue;
             }
-            if is_back && let Some(setup) = self.get(key).and_then(CallView::setup) {
-                cx.env.txn.mute_failure(setup.server);
-            }
-            self.with(cx, key, end_without_record);
         }
-        if is_back {
-            cx.env.txn.repeat_failures(cx.now, FAILURES_AFTER);
+    }
+
+    /// Ends a call whose media has gone to a node that has no record of it. If its group `is_back`, the caller gets
+    /// the refusal after [`FAILURES_AFTER`].
+    fn end_left_behind(&mut self, cx: &mut Cx<'_>, key: CallKey, is_back: bool) {
+        if is_back && let Some(setup) = self.get(key).and_then(CallView::setup) {
+            cx.env.txn.mute_failure(setup.server);
         }
+        cx.env.node.gate.resume(key);
+        self.with(cx, key, end_without_record);
     }
 
     /// Drops a call that another node carries on.
     pub(crate) fn forget_call(&mut self, cx: &mut Cx<'_>, id: CallId) {
-        cx.env.node.groups.forget(id);
+        cx.env.node.gate.adoptions.remove(&id);
         let mut was_ended = false;
         if let Some(key) = self.key_of(id) {
             let end = self.get(key).and_then(|call| call.facts.end_of_record());
             was_ended = end.is_some_and(is_overruled);
+            let was_paused = cx.env.node.gate.resume(key);
             self.with(cx, key, Call::leave);
             self.by_id.remove(&id);
+            // A call that had ended stays for its last transactions.
+            if was_paused && self.get(key).is_some() {
+                cx.env.node.gate.pause(key);
+            }
         }
         let before = self.ended.len();
         self.ended.retain(|(ended, by)| *ended != id || !is_overruled(*by));
         if was_ended || self.ended.len() < before {
             cx.store_at_once(Record::EndOverruled(id));
+        }
+    }
+
+    /// Drops a call that another process has ended, and sends the BYEs that its peers may lack.
+    pub(super) fn end_elsewhere(&mut self, cx: &mut Cx<'_>, id: CallId) {
+        let mut waiting = cx.env.node.gate.adoptions.remove(&id).map(|(record, _)| record);
+        if let Some(key) = self.key_of(id) {
+            if !cx.env.node.gate.is_paused(key) {
+                self.with(cx, key, Call::repeat_byes);
+            } else if let Some(call) = self.slots.get_mut(key.index as usize) {
+                let b = call.phase.up().map(|up| leg_record(cx, &up.b));
+                waiting = b.map(|b| call.bridge().replicator().record(cx, b));
+            }
+        }
+        self.forget_call(cx, id);
+        if let Some(record) = waiting {
+            cx.env.node.gate.defer(Deferred::Input(Input::RepeatByes(record)));
         }
     }
 
@@ -218,29 +194,8 @@ impl CallTable {
             if let Some(key) = holder.filter(is_undone)
                 && !record.has_handed_over(side)
             {
-                self.with(cx, key, end_without_record);
+                self.end_left_behind(cx, key, false);
             }
-        }
-    }
-
-    /// Handles a failed write of a call after the node has lost its lease, and with it its floating
-    /// addresses. A 2xx that has waited for this write is withheld, because the next holder of the
-    /// addresses may not know the call. The call does not end either: that node may have its
-    /// record, or the lease may come back. The confirmation of a transfer is withheld likewise.
-    pub fn stored_without_lease(&mut self, cx: &mut Cx<'_>, id: StoreId) {
-        let call = cx.env.waiters.writer(id).and_then(|key| self.get(key));
-        let would_be_silent = |call: CallView<'_>| match call.phase {
-            Phase::Setup(setup) => {
-                setup.committing().and_then(Committing::store) == Some(id)
-                    && legs(call).any(|leg| media_group(cx, leg) != 0)
-            }
-            Phase::Up(_) => false,
-            Phase::Ending(_) => confirming_write(call) == Some(id) && group_of(call) != 0,
-        };
-        if call.is_some_and(would_be_silent) {
-            cx.env.waiters.write_ended(id);
-        } else {
-            self.stored(cx, id, false);
         }
     }
 
@@ -248,15 +203,11 @@ impl CallTable {
     /// takeover and the caller accepts no new one, no answer will reach it either.
     pub fn caller_unreachable(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         let Some(setup) = self.get(key).and_then(CallView::setup) else { return };
-        if !setup.flow.transport.is_reliable() || setup.flow.conn.is_some() {
-            return;
+        let has_lost_connection = setup.flow.transport.is_reliable() && setup.flow.conn.is_none();
+        // This node cannot connect from an address in transit, but its next holder may reach the caller.
+        if has_lost_connection && !cx.env.node.gate.is_paused(key) {
+            self.with(cx, key, end_without_address);
         }
-        self.with(cx, key, |call, cx| {
-            // In transit this node cannot connect, but the next holder of the address may reach the caller.
-            if !suspends_in_transit(call, cx) {
-                end_without_address(call, cx);
-            }
-        });
     }
 }
 
@@ -273,8 +224,7 @@ impl Call {
         }
     }
 
-    /// Gives up a call that another node carries on, without BYE and CDR. Requests that wait for an
-    /// answer are refused, so that no transaction is left.
+    /// Gives up a call that another node carries on, without BYE and CDR.
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {
         self.recordings.leave(cx);
         match &mut self.phase {
@@ -300,7 +250,11 @@ impl Call {
             // A retransmission would follow the other node's higher CSeq (RFC 3261 §12.2.2).
             cx.env.txn.leave(exchange.request.client());
             let Some(pending) = &exchange.pending else { continue };
-            // A node of an earlier release would not answer. After 491 an offer is sent again.
+            if cx.group_state(&pending.flow) == GroupState::Absent {
+                cx.env.txn.forget(pending.server);
+                continue;
+            }
+            // No other node gets a request to this node's own address. After 491 an offer is sent again.
             let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
             self.bridge().answer(
                 cx,
@@ -343,8 +297,8 @@ impl Call {
     }
 }
 
-/// Whether an end here stops counting when another node has the call. A node that wakes up from a stall
-/// runs the timers of calls that have moved on, and these calls may come back.
+/// Whether an end here stops counting when another node has the call. That node goes by the record, which
+/// may lack the end, and the call may come back.
 fn is_overruled(by: EndedBy) -> bool {
     matches!(by, EndedBy::Sbc(_))
 }
@@ -356,32 +310,9 @@ pub(super) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
     if b.into_iter().chain([&call.a]).all(|leg| has_media_address(cx, leg)) {
         return false;
     }
-    // A committed call is restored by the node that gets its address, which may be this one. The
-    // callee retransmits its 2xx until then (RFC 3261 §13.3.1.4).
-    let is_moving = cx.env.node.groups.state(group_of(call.view())) == GroupState::Absent;
-    if !(is_moving && call.facts.written() == Written::Committed) {
-        hang_up_stray(cx, ok, None);
-        end_without_address(call, cx);
-    }
+    hang_up_stray(cx, ok, None);
+    end_without_address(call, cx);
     true
-}
-
-/// Retries the write of a call whose 2xx is withheld, unless its media address is still away.
-pub(super) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
-    let Some(store) = withheld(cx, call.view()) else { return };
-    if !legs(call.view()).all(|leg| has_media_address(cx, leg)) {
-        return;
-    }
-    // The callee gives up after 64·T1 without an ACK (RFC 3261 §13.3.1.4).
-    let waited_ms = cx.unix_ms().saturating_sub(call.facts.answered_ms().unwrap_or(0));
-    if Duration::from_millis(waited_ms) >= cx.env.txn.config().timers.t1 * 64 {
-        return end_without_address(call, cx);
-    }
-    if let Some(committing) =
-        call.phase.setup_mut().and_then(|setup| setup.release(Awaited::Commit(store)))
-    {
-        call.commit(cx, committing.b, committing.answered);
-    }
 }
 
 pub(super) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {
@@ -405,24 +336,13 @@ fn end_without_record(call: &mut Call, cx: &mut Cx<'_>) {
     call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), Some(Side::A), Some(ADDRESS_MOVED));
 }
 
-/// Suspends a ringing call that another node may have by now, instead of giving up a leg. That node
-/// gets the callee's responses, and may give the call back after its answer. Returns true if it did.
-pub(super) fn suspends_in_transit(call: &mut Call, cx: &mut Cx<'_>) -> bool {
-    if call.replica.revision() == 0 || !is_in_transit(cx, call.view()) {
-        return false;
-    }
-    let Some(record) = call.bridge().replicator().early_record(cx) else { return false };
-    cx.env.node.groups.suspend(*record);
-    call.leave(cx);
-    true
-}
-
-/// Writes a ringing call for the last time, and keeps only its record.
-fn suspend(call: &mut Call, cx: &mut Cx<'_>) {
+/// Writes a ringing call for the next holder of its address. Returns false if the call has ended instead.
+fn write_ringing(call: &mut Call, cx: &mut Cx<'_>) -> bool {
     let Some(record) = call.bridge().replicator().early_record(cx) else {
-        return end_without_address(call, cx);
+        end_without_address(call, cx);
+        return false;
     };
-    cx.store(call.key(), Record::Call(record.clone()), None);
-    cx.env.node.groups.suspend(*record);
-    call.leave(cx);
+    call.facts.write_begun();
+    cx.store(call.key(), Record::Call(record), None);
+    true
 }

@@ -31,7 +31,7 @@ use crate::contract::{
     ReplicatedStreamSide,
 };
 use crate::dialogs::UserAgent;
-use crate::env::{Cx, Purpose, new_call_id};
+use crate::env::{Cx, Deferred, Purpose, new_call_id};
 use crate::ids::ShardHint;
 use crate::inbound::permission;
 use crate::media::Side;
@@ -74,6 +74,15 @@ impl CallTable {
     fn send_join(&mut self, cx: &mut Cx<'_>, shard: u32, message: Message) {
         if shard != cx.env.node.shard() {
             return cx.send_to_shard(shard, Input::Join(JoinMessage(Box::new(message))));
+        }
+        let call = match &message {
+            Message::Claim(claim) => cx.env.dialogs.key_of(&claim.tag),
+            Message::Refusal(by, _) | Message::Target(by, _) => Some(*by),
+            Message::Adopt(..) => None,
+        };
+        if call.is_some_and(|call| cx.env.node.gate.is_paused(call)) {
+            let input = Input::Join(JoinMessage(Box::new(message)));
+            return cx.env.node.gate.defer(Deferred::Input(input));
         }
         match message {
             Message::Claim(claim) => {

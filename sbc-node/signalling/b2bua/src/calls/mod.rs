@@ -16,6 +16,7 @@ mod end;
 mod establish;
 mod first_media;
 mod follow_up;
+mod gate;
 mod hand_over;
 mod join;
 mod outbound;
@@ -36,6 +37,7 @@ use hashbrown::{DefaultHashBuilder, HashMap};
 use slab::Slab;
 
 use self::call::Call;
+pub use self::gate::holds_back;
 use super::call::{CallKey, Recording};
 use super::env::{Cx, Relays};
 use super::parts::Dialer;
@@ -81,6 +83,7 @@ impl CallTable {
     }
 
     /// Runs `act` on a call, and removes the call if that was its end. `None` if there is no such call.
+    #[cfg_attr(debug_assertions, track_caller)]
     fn with<R>(
         &mut self,
         cx: &mut Cx<'_>,
@@ -88,6 +91,10 @@ impl CallTable {
         act: impl FnOnce(&mut Call, &mut Cx<'_>) -> R,
     ) -> Option<R> {
         let call = self.slots.get_mut(key.index as usize).filter(|c| c.key().id == key.id)?;
+        debug_assert!(
+            !cx.env.node.gate.is_paused(key),
+            "an event has passed the gate of a paused call"
+        );
         cx.env.bugs.event_begins();
         let result = act(call, cx);
         self.after_event(cx, key);

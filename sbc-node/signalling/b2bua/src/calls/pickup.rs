@@ -41,7 +41,7 @@ use crate::sip::value::FromValue;
 use crate::sip::{self, HeaderName, Message, NameAddr};
 use crate::transaction::reply_route;
 use crate::user_id::UserId;
-use crate::view::CallView;
+use crate::view::{CallView, CallViews};
 use crate::waiting::held::held_call;
 use crate::waiting::ringing::{longest_ringing, parked_in, ringing_fork};
 
@@ -77,6 +77,9 @@ impl CallTable {
         reply_to: (ShardAddress, ResolveId),
         claim: &PickupClaim,
     ) -> Result<(), u16> {
+        if self.key_of(claim.call).is_some_and(|call| cx.env.node.gate.is_paused(call)) {
+            return Err(503);
+        }
         if claim.query.is_for_held_call() {
             return self.claim_held(cx, reply_to, claim);
         }

@@ -7,19 +7,12 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::CallTable;
-use crate::env::Cx;
+use crate::call::{CallKey, PhoneParty};
+use crate::env::{Cx, Deferred};
 use crate::media::Side;
 use crate::registrar::PhoneMove;
 use crate::user_id::UserId;
 use crate::view::{CallView, CallViews};
-
-/// A party of a call.
-#[derive(Clone, Copy)]
-enum Party {
-    Leg(Side),
-    /// A phone that is being called.
-    Called,
-}
 
 impl CallTable {
     /// Lets the calls of phones follow them.
@@ -43,21 +36,38 @@ impl CallTable {
             }
         }
         for (key, party, moved) in found {
-            match party {
-                Party::Leg(side) => {
-                    self.with(cx, key, |call, cx| call.bridge().move_phone_leg(cx, side, moved))
-                }
-                Party::Called => {
-                    self.with_dialer(cx, key, |dialer, cx| dialer.call_moved_phone(cx, moved))
-                }
-            };
+            self.follow_phone(cx, key, party, moved);
         }
+    }
+
+    pub(super) fn follow_phone(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: CallKey,
+        party: PhoneParty,
+        moved: &PhoneMove,
+    ) {
+        if cx.env.node.gate.is_paused(key) {
+            return cx.env.node.gate.defer(Deferred::PhoneMoved(
+                key,
+                party,
+                Box::new(moved.clone()),
+            ));
+        }
+        match party {
+            PhoneParty::Leg(side) => {
+                self.with(cx, key, |call, cx| call.bridge().move_phone_leg(cx, side, moved))
+            }
+            PhoneParty::Called => {
+                self.with_dialer(cx, key, |dialer, cx| dialer.call_moved_phone(cx, moved))
+            }
+        };
     }
 }
 
-fn users_of(call: CallView<'_>) -> impl Iterator<Item = (Party, &UserId)> {
-    let of_leg = move |side| Some((Party::Leg(side), call.leg(side)?.user.as_ref()?));
+fn users_of(call: CallView<'_>) -> impl Iterator<Item = (PhoneParty, &UserId)> {
+    let of_leg = move |side| Some((PhoneParty::Leg(side), call.leg(side)?.user.as_ref()?));
     let attempts = call.setup().into_iter().flat_map(|setup| setup.attempts());
-    let called = attempts.filter_map(|attempt| Some((Party::Called, attempt.called_user()?)));
+    let called = attempts.filter_map(|attempt| Some((PhoneParty::Called, attempt.called_user()?)));
     Side::BOTH.into_iter().filter_map(of_leg).chain(called)
 }

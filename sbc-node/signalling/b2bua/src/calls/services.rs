@@ -2,7 +2,7 @@
 
 use super::CallTable;
 use super::call::Call;
-use crate::call::{CallKey, Member, TargetKind};
+use crate::call::{CallKey, Member, Step, Taker, TargetKind};
 use crate::call_id::CallId;
 use crate::contract::{CdrBot, ComponentCommand, EndedBy, Obstacle};
 use crate::env::{Cx, ServiceId, new_call_id};
@@ -61,6 +61,9 @@ impl CallTable {
 
     /// Ends a call that has no caller of its own. Its leg A is only a copy, and needs no BYE.
     pub(super) fn withdraw_own_call(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        if cx.env.node.gate.is_paused(key) {
+            return self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
+        }
         // RFC 3326: with this Reason, the phones do not list a missed call.
         self.with(cx, key, |call, cx| {
             call.end(cx, EndedBy::Caller, Some(Side::A), Some(ELSEWHERE))

@@ -11,11 +11,11 @@ use super::CallTable;
 use super::call::Call;
 use crate::call::{Liveness, Silence, slot};
 use crate::contract::{EndCause, ReplicatedCall, ReplicatedStreamSide, Written};
-use crate::env::{Cx, GroupState};
+use crate::env::Cx;
 use crate::media::{Side, StreamStats};
 use crate::net::{Flow, INTERNAL};
-use crate::replica::groups;
 use crate::routing::TrunkConfig;
+use crate::service::{self, ServedCall};
 use crate::sip::{Message, Method};
 
 /// The first pause between two looks at the relay's counters. It doubles until [`MEDIA_WITHIN`].
@@ -32,7 +32,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(3);
 const CLUSTER_OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 impl CallTable {
-    /// Must be called when the node has its majority back. The calls whose addresses were away since `lost_at`
+    /// Must be called when the node has its majority back. The calls that were paused since `lost_at`
     /// have had an outage. The others are written again: a node that adopts a record from before an outage
     /// treats its call as silent.
     pub(super) fn note_outage(&mut self, cx: &mut Cx<'_>, lost_at: Instant) {
@@ -40,27 +40,35 @@ impl CallTable {
         if lasted <= CLUSTER_OUTAGE_MIN {
             return;
         }
-        let lost_ms = cx.env.clock.unix_ms(lost_at);
         for key in self.keys_where(|call| call.phase.up().is_some()) {
-            self.with(cx, key, |call, cx| {
-                let is_absent = |group| cx.env.node.groups.state(group) == GroupState::Absent;
-                if lasted > OUTAGE_MIN && groups(call.view()).any(is_absent) {
-                    call.fall_silent(cx, lasted);
-                } else if call.silence.is_none() {
-                    call.replica.is_unconfirmed = true;
-                    // Another node may have taken this call over and ended it, which no snapshot shows.
-                    let was_up = call.facts.answered_ms().is_some_and(|at_ms| at_ms <= lost_ms);
-                    let is_unsure = call.facts.written() == Written::Unsure;
-                    if was_up && is_unsure && call.media_wait.is_none() {
-                        call.await_media(cx, lost_ms);
-                    }
-                }
-            });
+            if !cx.env.node.gate.is_paused(key) {
+                self.with(cx, key, |call, cx| call.note_outage(cx, lost_at, false));
+            } else if let Some(call) = self.slots.get_mut(key.index as usize) {
+                call.note_outage(cx, lost_at, lasted > OUTAGE_MIN);
+                let call = ServedCall(call.view());
+                service::each_of_calls(cx, |service, cx| service.after_outage(cx, call));
+            }
         }
     }
 }
 
 impl Call {
+    fn note_outage(&mut self, cx: &mut Cx<'_>, lost_at: Instant, was_silent: bool) {
+        if was_silent {
+            return self.fall_silent(cx, cx.now.saturating_duration_since(lost_at));
+        }
+        if self.silence.is_some() {
+            return;
+        }
+        self.replica.is_unconfirmed = true;
+        // Another node may have taken this call over and ended it, which no snapshot shows.
+        let lost_ms = cx.env.clock.unix_ms(lost_at);
+        let was_up = self.facts.answered_ms().is_some_and(|at_ms| at_ms <= lost_ms);
+        if was_up && self.facts.written() == Written::Unsure && self.media_wait.is_none() {
+            self.await_media(cx, lost_ms);
+        }
+    }
+
     /// Begins to wait for signs of life, if the record of an adopted call says that it owes them.
     pub(super) fn inherit_silence(&mut self, cx: &Cx<'_>, record: &ReplicatedCall) {
         if record.billing.silent_since_ms.is_none() {

@@ -19,7 +19,7 @@ use crate::contract::{
 };
 use crate::dialog::Dialog;
 use crate::ending::last_record;
-use crate::env::{Cx, new_call_id};
+use crate::env::{Cx, Deferred, new_call_id};
 use crate::in_dialog::commit;
 use crate::in_dialog::transfer::{confirm, write_hand_over};
 use crate::inbound::emergency::may_begin_call;
@@ -33,7 +33,6 @@ use crate::routing::{Field, Plan, called};
 use crate::setup::answered::ELSEWHERE;
 use crate::sip::value::FromValue;
 use crate::sip::{Message, NameAddr};
-use crate::takeover::hand_over::is_in_transit;
 use crate::view::CallViews;
 
 /// The time between the CANCEL of a call that rings and the new call to the same phones. A phone with
@@ -100,9 +99,7 @@ impl Call {
     /// The claimed leg has not come, or a peer of this call has not accepted its session.
     pub(super) fn transfer_overdue(&mut self, cx: &mut Cx<'_>) {
         let key = self.key();
-        let is_cut_off = cx.env.node.lacks_majority()
-            || is_in_transit(cx, self.view())
-            || self.view().excuses_silence(cx);
+        let is_cut_off = cx.env.node.lacks_majority() || self.view().excuses_silence(cx);
         let Some(up) = self.phase.up_mut() else { return };
         match &mut up.joining {
             Some(_) if is_cut_off => up.limit_transfer(cx, key),
@@ -241,6 +238,9 @@ impl Call {
 impl CallTable {
     /// Lets one call of a transfer act on the other.
     pub(crate) fn transfer(&mut self, cx: &mut Cx<'_>, step: Step) {
+        if step.calls().into_iter().flatten().any(|call| cx.env.node.gate.is_paused(call)) {
+            return cx.env.node.gate.defer(Deferred::Transfer(step));
+        }
         match step {
             Step::Begin(begin) => self.call_target(cx, *begin),
             Step::Claim(shard, claim) => self.claim_target(cx, shard, claim),
@@ -280,7 +280,6 @@ impl CallTable {
                 let by = EndedBy::Sbc(EndCause::Media);
                 self.with(cx, call, |call, cx| call.end(cx, by, None, Some(&cause(488))));
             }
-            Step::Confirmed { by } => _ = self.with(cx, by, |call, _| confirm(&mut call.bridge())),
             Step::Abandoned { call: Taker::Target(call) } => _ = self.with(cx, call, end_target),
             Step::Abandoned { call: Taker::Referring(to) } => self.refuse_claim(cx, to, 481),
         }
@@ -320,6 +319,9 @@ impl CallTable {
             }
             return;
         };
+        if cx.env.node.gate.is_paused(dialog.call) {
+            return cx.env.node.gate.defer(Deferred::Input(Input::Withdraw(caller)));
+        }
         let by = EndedBy::Sbc(EndCause::Transferred);
         self.with(cx, dialog.call, |call, cx| match call.phase {
             Phase::Setup(_) => {

@@ -16,4 +16,4 @@ mod stray;
 pub(crate) use agent::UserAgent;
 pub(crate) use exchange::SUPPORTED;
 pub use stray::acknowledge_inherited_failure;
-pub(crate) use stray::{double_unrecorded_bye, hang_up_stray};
+pub(crate) use stray::{hang_up_stray, hurry_unrecorded_bye};

@@ -35,16 +35,16 @@ pub(crate) fn hang_up_stray(cx: &mut Cx<'_>, message: &Message, flow: Option<&Fl
         let sent = Sent { method, branch, dest, data, purpose, timeout: None };
         if let Some(client) = cx.send(Recipient::none(), sent) {
             let group = cx.listener(&hop).map_or(0, |listener| listener.group);
-            double_unrecorded_bye(cx, client, group);
+            hurry_unrecorded_bye(cx, client, group);
         }
     }
 }
 
-/// Sends a second copy of the BYE for an unwanted 2xx, if its address floats. The dialog is in no record, so
-/// no other node could repeat that BYE.
-pub(crate) fn double_unrecorded_bye(cx: &mut Cx<'_>, client: ClientId, group: u32) {
+/// Sends the BYE for an unwanted 2xx twice and retransmits it early, if its address floats. The dialog is in no
+/// record, so no other node could repeat that BYE.
+pub(crate) fn hurry_unrecorded_bye(cx: &mut Cx<'_>, client: ClientId, group: u32) {
     if group != 0 {
-        cx.env.txn.repeat_request(cx.now, client);
+        cx.env.txn.hurry_request(cx.now, client);
     }
 }
 

@@ -46,6 +46,12 @@ impl DialogTable {
         self.traced(tag).is_some()
     }
 
+    /// The call of a leg or a recorder with this local tag.
+    pub(crate) fn key_of(&self, tag: &str) -> Option<CallKey> {
+        let of_leg = self.find(tag).map(|dialog| dialog.call);
+        of_leg.or_else(|| self.call_of_recorder(RecorderId::of_tag(tag)?))
+    }
+
     pub(crate) fn call_of(&self, tag: &str) -> Option<CallId> {
         self.traced(tag).map(|traced| traced.call)
     }

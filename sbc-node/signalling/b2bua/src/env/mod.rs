@@ -5,6 +5,7 @@ mod bugs;
 mod client_result;
 mod dialog_lookups;
 mod dialog_table;
+mod gate;
 mod groups;
 mod held_registers;
 mod incoming;
@@ -25,6 +26,8 @@ mod watches;
 pub(crate) use bugs::*;
 pub use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;
+pub use gate::Deferred;
+pub(crate) use gate::DeferredMessage;
 pub(crate) use groups::*;
 pub use held_registers::*;
 pub use incoming::*;
@@ -44,7 +47,6 @@ pub(crate) use waiting::*;
 use std::any::Any;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -601,10 +603,14 @@ impl Cx<'_> {
     #[track_caller]
     pub(crate) fn bug(&mut self, what: &str) {
         debug_assert!(false, "{what}");
-        self.record_bug(what, Location::caller());
+        self.record_bug(what, std::panic::Location::caller());
     }
 
-    pub(crate) fn record_bug(&mut self, what: &str, location: &'static Location<'static>) {
+    pub(crate) fn record_bug(
+        &mut self,
+        what: &str,
+        location: &'static std::panic::Location<'static>,
+    ) {
         self.env.stats.bugs += 1;
         self.env.bugs.found(what, location);
     }

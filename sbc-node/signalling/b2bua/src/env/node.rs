@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::gate::Gate;
 use super::groups::AddressGroups;
 use crate::contract::MovedDialogs;
 
@@ -13,10 +14,9 @@ const TAKE_OVER: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub struct NodeState {
     pub groups: AddressGroups,
+    pub gate: Gate,
     pub moved_dialogs: Arc<MovedDialogs>,
     pub is_draining: bool,
-    /// Since this time no majority of the cluster has confirmed this node.
-    pub(crate) majority_lost_at: Option<Instant>,
     /// The current message was sent to this node on purpose, so no other node is asked about it.
     pub is_sent_here: bool,
     shard: u32,
@@ -53,7 +53,12 @@ impl NodeState {
     }
 
     pub(crate) fn lacks_majority(&self) -> bool {
-        self.majority_lost_at.is_some()
+        self.groups.majority_lost_at.is_some()
+    }
+
+    /// Whether messages wait for the end of a move. A node that stops must pass them on first, if it has a majority.
+    pub fn has_waiting_messages(&self) -> bool {
+        !self.lacks_majority() && (self.gate.has_messages() || self.groups.has_postponed())
     }
 
     pub(crate) fn takeover_begins(&mut self, now: Instant) {

@@ -160,6 +160,39 @@ impl Waiter {
         }
     }
 
+    /// The waiting call, if there is one yet.
+    fn call(&self) -> Option<CallKey> {
+        match self {
+            Waiter::Address(
+                ResolveFor::Attempt { call, .. }
+                | ResolveFor::Signing { call, .. }
+                | ResolveFor::Leg { call, .. }
+                | ResolveFor::Lost { call, .. }
+                | ResolveFor::Recorder { call },
+            )
+            | Waiter::Contact { call, .. }
+            | Waiter::Failure { call, .. }
+            | Waiter::HeldInvite(_, call)
+            | Waiter::Forwarder(call, _)
+            | Waiter::Admission(
+                PendingAdmission::Contact(call)
+                | PendingAdmission::Target(call)
+                | PendingAdmission::Recorder(call),
+            ) => Some(*call),
+            Waiter::HeldPhones(_, phones) | Waiter::Admission(PendingAdmission::Phones(phones)) => {
+                Some(phones.call)
+            }
+            Waiter::Address(ResolveFor::Relay { .. } | ResolveFor::Subscription { .. })
+            | Waiter::Candidate { .. }
+            | Waiter::HeldSubscription(..)
+            | Waiter::Admission(PendingAdmission::Invite(_) | PendingAdmission::Announcement(..))
+            | Waiter::User(_)
+            | Waiter::Dialog(_)
+            | Waiter::Pickup(_)
+            | Waiter::Served(_) => None,
+        }
+    }
+
     /// The waiting request, if no call has been made of it yet, or is being made.
     pub(crate) fn request(&self) -> Option<&InboundRequest> {
         match self {
@@ -221,6 +254,11 @@ impl Waiters {
     /// The call that waits for the result of a write.
     pub(crate) fn writer(&self, id: StoreId) -> Option<CallKey> {
         self.writes.get(&id).copied()
+    }
+
+    /// The call that waits for the answer with this id.
+    pub(crate) fn asker(&self, id: ResolveId) -> Option<CallKey> {
+        self.all.get(&id)?.call()
     }
 
     /// Ends the wait for a write, and returns the call that has waited.

@@ -14,9 +14,8 @@
 //! that has not begun, in a call at floating addresses: this node is probably cut off and about to
 //! lose the call, so it refuses the change.
 //!
-//! A commit may succeed while the call's addresses are in transit. The change then stays in the record
-//! for the next node, or is committed again when the addresses are back. A 2xx waits in the same way
-//! if its commit fails while its address is gone, because it could not be sent.
+//! If the node loses the addresses first, the call pauses (`calls/gate.rs`). The change then stays in the record
+//! for the next node, or goes on when the addresses are back.
 
 use std::time::Duration;
 
@@ -27,12 +26,11 @@ use crate::call::{
     slot,
 };
 use crate::contract::{StoreId, Written};
-use crate::env::{Cx, GroupState};
+use crate::env::Cx;
 use crate::media::Side;
 use crate::parts::Bridge;
 use crate::replica;
 use crate::sip::Method;
-use crate::takeover::hand_over::is_in_transit;
 use crate::view::CallView;
 
 /// The time that a request waits for a commit while we send no response to it. It is longer than the lease,
@@ -196,37 +194,22 @@ fn release_own(call: &mut Bridge<'_>, cx: &Cx<'_>, store: StoreId) {
     }
 }
 
-/// Whether a change waits for a commit that no transit holds up.
-pub(crate) fn may_retry(call: CallView<'_>, cx: &Cx<'_>) -> bool {
-    (call.exchanges.held.is_some() || hand_over_write(call).is_some()) && !is_in_transit(cx, call)
-}
-
-/// Commits again the changes that a transit has held up.
-pub(crate) fn retry_withheld_changes(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
-    let is_over = |cx: &Cx<'_>, store: Option<StoreId>| {
-        store.is_some_and(|store| cx.env.waiters.writer(store).is_none())
-    };
-    if let Some(held) = call.exchanges.held.take_if(|held| is_over(cx, held.store)) {
+/// Commits a change again if it waits for the write `failed`. Returns true if it did.
+pub(crate) fn hold_again(call: &mut Bridge<'_>, cx: &mut Cx<'_>, failed: StoreId) -> bool {
+    if let Some(held) = call.exchanges.held.take_if(|held| held.store == Some(failed)) {
         hold(call, cx, *held, true);
-    }
-    if is_over(cx, hand_over_write(call.view())) {
+    } else if hand_over_write(call.view()) == Some(failed) {
         hold_hand_over(call, cx);
+    } else {
+        return false;
     }
+    true
 }
 
 /// The write that the hand-over of a transfer waits for.
 fn hand_over_write(call: CallView<'_>) -> Option<StoreId> {
     let transfer = call.phase.up()?.transfer.as_ref()?;
     if matches!(transfer.target, TransferTarget::Answered(_)) { transfer.commit } else { None }
-}
-
-/// Whether a 2xx waits for this write at an address that is gone.
-fn has_unsendable_answer(call: &Bridge<'_>, cx: &Cx<'_>, store: StoreId) -> bool {
-    call.exchanges.held.as_ref().is_some_and(|held| {
-        held.store == Some(store)
-            && matches!(held.step, HeldStep::Answer { .. })
-            && cx.group_state(&held.pending.flow) == GroupState::Absent
-    })
 }
 
 /// Takes the result of a write, and goes on with the change that has waited for it.
@@ -237,9 +220,6 @@ pub(crate) fn continue_change(
     replicated: bool,
 ) {
     release_own(call, cx, store);
-    if is_in_transit(cx, call.view()) && (replicated || has_unsendable_answer(call, cx, store)) {
-        return;
-    }
     let is_refused = !replicated && floats(call);
     if let Some(held) = call.exchanges.held.take_if(|held| held.store == Some(store)) {
         call.replica.is_unconfirmed = !replicated;

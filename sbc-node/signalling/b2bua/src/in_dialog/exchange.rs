@@ -16,7 +16,6 @@ use crate::message::reason::cause;
 use crate::message::{body, early_media, gate, hide, wire};
 use crate::parts::Bridge;
 use crate::sip::{HeaderName, Message, Method};
-use crate::takeover::hand_over::is_in_transit;
 
 impl Bridge<'_> {
     /// Passes a request of one leg to the other: INFO, MESSAGE, NOTIFY and others. `headers` are
@@ -168,27 +167,21 @@ impl Bridge<'_> {
         let to = exchange.to;
         let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
         if let Some(pending) = &exchange.pending {
-            // RFC 3261 §14.1: the sender tries again, and the address may be back by then.
-            let is_passing = is_offer && status == 503 && is_in_transit(cx, self.view());
-            let status = if is_passing { 491 } else { pending.relayed_status(status) };
-            self.answer(cx, to.other(), pending, status, &[]);
+            self.answer(cx, to.other(), pending, pending.relayed_status(status), &[]);
         }
         if is_offer || exchange.kind == (ExchangeKind::Prack { offered: true }) {
             self.negotiator(exchange.fork).roll_back(cx);
         }
-        if exchange.kind == ExchangeKind::Bye && matches!(*self.phase, Phase::Ending(_)) {
-            let (hint, written) = (self.hint, self.facts.written());
-            match self.leg_mut(to).filter(|leg| leg.group != 0) {
-                // No other node knows a call without a record, so this node keeps the BYE and tries again.
-                Some(leg) if (status, written) == (503, Written::Never) => {
-                    leg.recovery.hold_bye(cx.now);
-                }
-                Some(leg) => cx.env.node.groups.owe_bye(leg, hint),
-                None => {}
-            }
-        }
         let is_answered = !matches!(*self.phase, Phase::Setup(_));
         let is_ending = matches!(*self.phase, Phase::Ending(_));
+        // No other node knows a call without a record, so this node keeps the BYE and tries again.
+        if exchange.kind == ExchangeKind::Bye
+            && is_ending
+            && (status, self.facts.written()) == (503, Written::Never)
+            && let Some(leg) = self.leg_mut(to).filter(|leg| leg.group != 0)
+        {
+            leg.recovery.hold_bye(cx.now);
+        }
         let is_rebound = self.leg(to).is_some_and(|leg| leg.is_rebound_since(exchange.conn));
         // A peer that has lost its connection may come back by another one.
         let lost = self.agent(to, 0).filter(|agent| {

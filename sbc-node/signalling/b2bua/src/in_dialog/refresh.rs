@@ -16,13 +16,10 @@ use crate::offer_answer::in_dialog::own_offer;
 use crate::offer_answer::release;
 use crate::parts::Bridge;
 use crate::sip::{HeaderName, Message, Method};
-use crate::takeover::hand_over::is_in_transit;
 
 /// The limits of the wait after a Retry-After. The call has no audio meanwhile.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// The shortest wait before a re-INVITE is tried again while its address group is in transit.
-const TRANSIT_RETRY: Duration = Duration::from_millis(100);
 
 impl Bridge<'_> {
     /// Sends our own refresh, now or once no offer is open: an UPDATE if that is enough and the peer
@@ -33,17 +30,12 @@ impl Bridge<'_> {
         }
         let is_blocked =
             self.phase.up().is_some() && self.view().pending_offer(side, false).is_some();
-        let is_passing = self.phase.up().is_some() && is_in_transit(cx, self.view());
         let Some(mut agent) = self.agent(side, fork) else { return };
         if is_blocked {
             return agent.back_off(cx);
         }
         if agent.leg.sdp.is_fixed() {
             return self.omit_refresh(cx, side, fork);
-        }
-        // No record could have the CSeq of this re-INVITE, and it would cross that of the next node.
-        if is_passing && agent.leg.moved {
-            return agent.leg.dialog.refresh_at(cx.move_turn().max(cx.now + TRANSIT_RETRY));
         }
         agent.leg.dialog.begin_refresh();
         let has_offer = agent.leg.moved || agent.leg.sdp.has_trial();

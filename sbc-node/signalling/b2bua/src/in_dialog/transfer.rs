@@ -51,7 +51,6 @@ use crate::routing::{Field, HeaderRule};
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, Scheme, UriRef,
 };
-use crate::takeover::hand_over::is_in_transit;
 use crate::transaction::ServerId;
 use crate::user_id::UserId;
 
@@ -608,8 +607,7 @@ impl Bridge<'_> {
     fn release_transferor(&mut self, cx: &mut Cx<'_>) {
         let Some(transfer) = self.phase.unconfirmed_transfer() else { return };
         let Transfer { by, has_left, is_silent, outcome, .. } = *transfer;
-        // In transit no request can leave. The next holder of the address confirms.
-        if !transfer.is_committed || (transfer.commit.is_some() && is_in_transit(cx, self.view())) {
+        if !transfer.is_committed {
             return;
         }
         if !has_left && !is_silent {

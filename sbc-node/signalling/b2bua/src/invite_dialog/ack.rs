@@ -207,13 +207,6 @@ impl InviteDialog {
         (!ok.is_inherited()).then_some(ok.invite)
     }
 
-    /// Repeats our 2xx at once, if it has no ACK.
-    pub(crate) fn repeat_ok_now(&mut self, now: Instant) {
-        if let Some(ok) = &mut self.ok {
-            ok.schedule.send_now(now);
-        }
-    }
-
     /// Repeats our 2xx at once and from now on to another place, if it has no ACK.
     pub(crate) fn move_ok(&mut self, now: Instant, dest: crate::net::Destination) {
         let Some(ok) = &mut self.ok else { return };

@@ -326,8 +326,8 @@ pub(crate) fn restore_transfers(
     // The transfer has succeeded if the other leg was already handed over. Otherwise it was lost with the node.
     if whole.has_handed_over(side.other()) {
         let target = TransferTarget::Unconfirmed;
-        up.transfer = Some(Box::new(Transfer { target, outcome: Some(200), ..transfer }));
-        cx.env.transfers.push_back(Step::Confirmed { by });
+        let confirmed = Transfer { target, outcome: Some(200), is_committed: true, ..transfer };
+        up.transfer = Some(Box::new(confirmed));
     } else if !record.has_hung_up {
         up.transfer = Some(Box::new(transfer));
         cx.env.transfers.push_back(Step::Failed { by, status: 503 });

@@ -114,7 +114,7 @@ pub trait CallService: Send {
         false
     }
 
-    /// The text before the caller's name on a phone that this address of the service calls.
+    /// The text that an agent's phone shows before the caller's name, such as `Support` for a call from that queue.
     fn caller_label(&self, cx: &dyn ServiceContext, aor: &str) -> Option<Box<str>> {
         None
     }
@@ -182,6 +182,10 @@ pub trait CallService: Send {
 
     /// The commands of [`CallService::after_event`] were carried out. Not called if there were none.
     fn after_commands(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {}
+
+    /// The node has its majority back, so the service's component acts again, while a call is still paused. The
+    /// outage may have changed the billing of that call.
+    fn after_outage(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {}
 
     /// A call of another node continues here. Its first event follows.
     fn adopted(&mut self, cx: &dyn ServiceContext, call: CallKey, record: AdoptedRecord<'_>) {}

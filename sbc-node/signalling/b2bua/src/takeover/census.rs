@@ -17,6 +17,6 @@ pub fn census(calls: &impl CallViews, env: &Env) -> Census {
             Phase::Ending(_) => census.ending.push(call.key.id),
         }
     }
-    census.living.extend(env.node.groups.suspended_ids().map(|id| (id, Written::Unsure)));
+    census.living.extend(env.node.gate.adoptions.keys().map(|id| (*id, Written::Committed)));
     census
 }

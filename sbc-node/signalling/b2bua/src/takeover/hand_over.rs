@@ -2,34 +2,28 @@
 //! call is answered at a media address that this node does not hold.
 //!
 //! ```text
-//! ringing ─ hand_over ─▶ suspended ─ GroupChange::Moved ─▶ the other node adopts its record
-//!                            └────── GroupChange::Held ──▶ this shard adopts it again
+//! ringing ─ hand_over ─▶ written and paused ─ GroupChange::Moved ─▶ the other node adopts its record
+//!                                 └────────── GroupChange::Held ──▶ it goes on here
 //! ```
 //!
-//! A suspended call is only its record, so nothing can change it after its last write. Its messages
-//! wait, and then go to the node that has the call. A call that cannot move ends while its address is
-//! still here.
-//!
-//! From the last round or the loss of the lease until one of these two changes, the group is *in
-//! transit*. Requests over its connections wait then, because no peer repeats them. A BYE waits too,
-//! because the end of its call could not be written.
+//! Nothing can change a paused call after its last write (`calls/gate.rs`). Its messages wait, and then go to the
+//! node that has the call. A call that cannot move ends while its address is still here. The last round pauses all
+//! other calls of the group.
 //!
 //! A new INVITE over UDP becomes no call at a leaving group. It waits, and goes to the next holder.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::call::{Attempt, ExchangeKind, Leg, Phase, Setup, Stage};
 use crate::contract::{HandOverRound, Input, MessageOwner, Output, StoreId};
-use crate::env::{Cx, GroupState, PostponedInvite, StrandedRequest, Waiter};
+use crate::env::{Cx, GroupState, PostponedInvite, Waiter};
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
 use crate::view::CallView;
 
-/// The longest wait of a request other than BYE for the end of a transit, if its connection was reset.
-/// Its sender may have given up then: a 2xx would get no ACK.
-const STRANDED_WAIT: Duration = Duration::from_secs(2);
+/// The longest wait of a request for the end of a move, unless its connection still stands. Its sender may have
+/// given up then.
+pub(crate) const SENDER_WAITS: Duration = Duration::from_secs(2);
 
 /// The next step of a call while an address group leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +32,7 @@ pub(crate) enum Step {
     Stay,
     /// An exchange is under way that no record can describe.
     Wait,
+    /// Write the ringing call, and pause it.
     Suspend,
     /// Cancel this attempt, which cannot move. Others can.
     Cancel(u16),
@@ -46,88 +41,22 @@ pub(crate) enum Step {
     End,
 }
 
-/// The move of an address group is over, and `state` says where the group is now. Handles the messages that
-/// have waited, and passes new INVITEs on if another node holds the group.
-pub(crate) fn end_transit(cx: &mut Cx<'_>, group: u32, state: GroupState) {
-    for (flow, data) in cx.env.node.groups.end_transit(cx.now, group, state) {
-        receive_again(cx, flow, data);
-    }
+/// The move of an address group is over. Passes the new INVITEs that have waited on to its holder.
+pub(crate) fn pass_on_postponed(cx: &mut Cx<'_>, group: u32) {
     for PostponedInvite { flow, data, until } in cx.env.node.groups.take_postponed(group) {
-        match state {
-            _ if cx.now >= until => {}
-            GroupState::Absent => {
-                cx.env.out.push_back(Output::FindNode { wanted: MessageOwner::Holder, flow, data });
-            }
-            GroupState::Here | GroupState::Leaving => receive_again(cx, flow, data),
+        if cx.now >= until {
+            continue;
+        }
+        if cx.env.node.groups.state(group) == GroupState::Absent {
+            cx.env.out.push_back(Output::FindNode { wanted: MessageOwner::Holder, flow, data });
+        } else {
+            cx.send_to_shard(cx.env.node.shard(), Input::Message { flow, data });
         }
     }
-}
-
-/// Handles a message that has waited. If its address has moved, its connection is gone, and the
-/// response needs a new one (RFC 3261 §18.2.2).
-pub(crate) fn receive_again(cx: &mut Cx<'_>, mut flow: Flow, data: Bytes) {
-    if cx.group_state(&flow) == GroupState::Absent {
-        flow.conn = None;
-    }
-    cx.send_to_shard(cx.env.node.shard(), Input::Message { flow, data });
-}
-
-/// Whether it is still undecided which node continues a call.
-pub(crate) fn is_in_transit(cx: &Cx<'_>, call: CallView<'_>) -> bool {
-    cx.env.node.groups.is_in_transit(group_of(call))
-}
-
-/// Keeps a request until the end of its group's transit. Returns true if it did.
-fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
-    if cx.env.node.is_sent_here || cx.group_state(flow) != GroupState::Absent {
-        return false;
-    }
-    let group = cx.group_of_flow(flow);
-    let Some(wait) = wait_in_transit(cx, group, flow, message) else { return false };
-    let data = message.as_written().clone();
-    // A stall can keep a connection from being reset. Its peer then repeats nothing, and waits on.
-    let until = cx.now + wait;
-    let until_connected = cx.now + cx.env.txn.config().timers.f;
-    cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until, until_connected });
-    true
-}
-
-/// The longest wait of a message at an absent address; `None` if it is handled at once.
-fn wait_in_transit(cx: &Cx<'_>, group: u32, flow: &Flow, message: &Message) -> Option<Duration> {
-    let groups = &cx.env.node.groups;
-    if !message.is_request() || !groups.is_in_transit(group) {
-        return None;
-    }
-    // No peer retransmits over a connection (RFC 3261 §17.1.2.2).
-    let is_sent_once = flow.transport.is_reliable();
-    let waits = match (message.method()?, message.to_tag()) {
-        // Without a last record, nobody would repeat our BYE to the other side.
-        (Method::Bye, Some(_)) if is_sent_once || !cx.env.txn.is_retransmission(message) => {
-            return Some(cx.env.txn.config().timers.f);
-        }
-        (_, Some(_)) => is_sent_once,
-        // The caller may repeat the INVITE of a call that the process before this one has written.
-        (Method::Invite, None) => is_sent_once && groups.is_inherited(group),
-        (_, None) => false,
-    };
-    waits.then_some(STRANDED_WAIT)
-}
-
-/// Parks or drops a message while its address group moves. Returns true if it did.
-pub fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
-    if cx.env.node.groups.has_suspended() {
-        // A flow of another node cannot be passed on to a third one.
-        let conn = if cx.env.node.is_sent_here { None } else { flow.conn };
-        let call_id = message.call_id().unwrap_or("");
-        if cx.env.node.groups.park(call_id, Flow { conn, ..*flow }, message.as_written()) {
-            return true;
-        }
-    }
-    strands(cx, flow, message) || leaves_to_next_holder(cx, flow, message)
 }
 
 /// Keeps or drops a datagram that would begin a call at an address on the move. Returns true if it did.
-fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
+pub(crate) fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     let is_new_call = message.method() == Some(&Method::Invite)
         && !flow.transport.is_reliable()
         && cx.group_state(flow) != GroupState::Here
@@ -137,17 +66,11 @@ fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
     // wait (RFC 3261 §17.1.1.2).
     if is_new_call && cx.group_state(flow) == GroupState::Leaving && !cx.env.node.is_sent_here {
         let data = message.as_written().clone();
-        let until = cx.now + STRANDED_WAIT;
+        let until = cx.now + SENDER_WAITS;
         let group = cx.group_of_flow(flow);
         cx.env.node.groups.postpone(group, PostponedInvite { flow: *flow, data, until });
     }
     is_new_call
-}
-
-/// The finished write of a call whose 2xx is still withheld: see
-/// `CallTable::stored_without_lease`.
-pub(crate) fn withheld(cx: &Cx<'_>, call: CallView<'_>) -> Option<StoreId> {
-    call.setup()?.committing()?.store().filter(|store| cx.env.waiters.writer(*store).is_none())
 }
 
 /// The write that the transferor of a call waits for.

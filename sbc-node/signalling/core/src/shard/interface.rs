@@ -71,7 +71,6 @@ impl ShardCore for Core {
         let Some(step) = self.env.clock.follow(reading) else { return };
         self.calls.step_clock(step);
         self.calls.relays.subscriptions.step_clock(step);
-        self.env.node.groups.step_clock(step);
         self.users.cache.renewals.proofs.clear();
         if let Some(registrar) = &mut self.users.registrar {
             registrar.step_clock(|time_ms| step.apply(time_ms));
@@ -95,7 +94,7 @@ impl ShardCore for Core {
     }
 
     fn stats(&self) -> Stats {
-        let calls = self.calls.len() + self.env.node.groups.suspended_calls();
+        let calls = self.calls.len().max(usize::from(self.env.node.has_waiting_messages()));
         let proxy = self.proxy.as_deref().map(Proxy::stats).unwrap_or_default();
         Stats { calls: calls as u64, proxy, ..self.env.stats }
     }

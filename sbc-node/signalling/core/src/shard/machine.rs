@@ -17,8 +17,8 @@ use super::stateless_register::{self, StatelessRegister};
 use super::stun_pings::StunPings;
 use super::{Prober, Registrant, outside_ladder, proxied, waiting_room};
 use crate::b2bua::{
-    CallTable, CallViews, ClientResult, Cx, Env, InboundRequest, NodeState, Purpose, Recordings,
-    Referral, Settings, SubKey, Users, served, service,
+    CallTable, CallViews, ClientResult, Cx, Deferred, Env, InboundRequest, NodeState, Purpose,
+    Recordings, Referral, Settings, SubKey, Users, served, service,
 };
 use crate::consult::Reply;
 use crate::contract::{
@@ -147,11 +147,15 @@ impl Core {
     }
 
     /// Handles one input. Drain [`Core::poll`] afterwards.
-    pub fn handle(&mut self, now: Instant, input: Input, anchor: &mut dyn Anchor) {
+    pub fn handle(&mut self, now: Instant, mut input: Input, anchor: &mut dyn Anchor) {
         if self.proxy.is_some() && self.proxy_input(now, &input, anchor) {
             return;
         }
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
+        if cx.env.node.gate.has_paused() {
+            let Some(admitted) = self.calls.admit(&mut cx, input) else { return };
+            input = admitted;
+        }
         match input {
             Input::Tick => {}
             Input::Message { flow, data } => {
@@ -164,23 +168,17 @@ impl Core {
                 return;
             }
             Input::Refusal { flow, response } => {
-                // A suspended call has no transaction, but its INVITE is still being served.
-                if !cx.env.node.groups.has_suspended_leg(response.call_id().unwrap_or("")) {
-                    cx.env.txn.send_unless_served(now, flow, &response);
-                }
+                cx.env.txn.send_unless_served(now, flow, &response);
             }
             Input::SendFailed { token, error } => {
                 cx.env.txn.handle_send_failed(now, token, error);
             }
             Input::ConnClosed { flow } => {
-                // Calls outlive connections.
                 if let Some(conn) = flow.conn {
                     cx.env.peers.closed(&flow);
-                    cx.env.node.groups.conn_closed(conn);
                     super::users::conn_closed(&mut cx, conn);
-                    self.calls.conn_closed(&mut cx, conn);
                 }
-                cx.env.txn.handle_conn_closed(now, &flow);
+                self.calls.conn_closed(&mut cx, &flow);
                 if let Some(registrant) = &mut self.registrant {
                     registrant.conn_closed(&mut OwnCx::new(cx.env, now), &flow);
                 }
@@ -220,12 +218,10 @@ impl Core {
                 }
             }
             Input::StoredWithoutLease(id) => {
-                if !register_replies::committed(&mut cx, id, Commit::NoLease) {
-                    self.calls.stored_without_lease(&mut cx, id);
-                }
+                register_replies::committed(&mut cx, id, Commit::NoLease);
             }
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, record, mode),
-            Input::RepeatByes(record) => self.calls.repeat_byes(&mut cx, &record),
+            Input::RepeatByes(record) => self.calls.repeat_byes(&mut cx, record),
             Input::Lost(cdr) => cx.event(Event::Cdr(cdr)),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);
@@ -311,6 +307,21 @@ impl Core {
         }
         self.settle(now, anchor);
         self.env.node.is_sent_here = false;
+        if let Some(backlog) = self.env.node.gate.take_backlog() {
+            self.replay(now, backlog, anchor);
+        }
+    }
+
+    /// Offers the events again that have waited at the gate of the calls, and then fires the timers that have.
+    fn replay(&mut self, now: Instant, backlog: VecDeque<Deferred>, anchor: &mut dyn Anchor) {
+        for event in backlog {
+            let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
+            if let Some(input) = self.calls.replay(&mut cx, event) {
+                self.handle(now, input, anchor);
+            }
+        }
+        self.env.release_timers();
+        self.settle(now, anchor);
     }
 
     /// Handles messages that arrived together, in order. The result is the same as with
@@ -429,7 +440,7 @@ impl Core {
             && self.env.timers.is_empty()
             && self.env.dialogs.is_empty()
             && self.env.watches.is_empty()
-            && !self.env.node.groups.has_suspended()
+            && self.env.node.gate.is_idle()
             && self.env.waiters.is_idle()
             && self.env.out.is_empty()
             && self.users.is_idle()
@@ -457,8 +468,8 @@ impl Core {
     pub(super) fn settle(&mut self, now: Instant, anchor: &mut dyn Anchor) {
         self.now = now;
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
-        cx.env.txn.handle_tick(now);
-        while let Some((_, timer)) = cx.env.timers.pop(now) {
+        cx.env.run_transaction_timers(now);
+        while let Some(timer) = cx.env.next_timer(now) {
             self.calls.timer(&mut cx, timer);
         }
         while let Some(waited) = crate::b2bua::dialog_lookup::overdue(&mut cx) {

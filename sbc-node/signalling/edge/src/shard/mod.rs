@@ -7,6 +7,7 @@
 pub mod command;
 pub mod core;
 pub mod delivery;
+mod lease;
 pub mod listen;
 mod names;
 mod pace;

@@ -9,7 +9,6 @@
 //! costs more than the packet's handling.
 
 use std::io;
-use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,11 +22,12 @@ use sbc_contract::presence::PresenceReply;
 use sbc_contract::registrar::{AskUser, DirectoryReply};
 use sbc_contract::routing::CapacityRequest;
 use sbc_contract::{
-    Destination, DialogName, Event, Input, MessageOwner, Output, PickupMessage, Record, Replaced,
-    ResolveId, ShardAddress, StoreId, WallClock,
+    Command as CoreCommand, Destination, DialogName, Event, Input, MessageOwner, Output,
+    PickupMessage, Record, Replaced, ResolveId, ShardAddress, StoreId, WallClock,
 };
 
 use super::command::Command;
+use super::lease::LeaseWatch;
 use super::listen::{StreamListener, watch_udp};
 use super::pace::Pace;
 use super::queue::{Handle, Mailbox, Parcel};
@@ -36,7 +36,6 @@ use crate::resolve::Request;
 use crate::resolve::front::Front;
 use crate::telemetry::shard_stats::ShardStats;
 use crate::transport;
-use crate::transport::held_back::HeldBack;
 use crate::transport::mmsg::{BATCH, RecvBatch};
 use crate::transport::stun;
 use crate::transport::tcp::{self, Tcp, TcpEvent};
@@ -54,9 +53,6 @@ const BATCHES_MAX: usize = 8;
 const QUEUE_BUDGET: usize = 512;
 /// The time that a stopping shard may take to send what is queued.
 const STOP_GRACE: Duration = Duration::from_millis(500);
-/// The time for which messages over connections wait after the node's lease has ended. A process that
-/// wakes up from a stall finds them in its sockets before the machine learns which addresses are gone.
-const LEASE_NOTICE: Duration = Duration::from_millis(50);
 /// The most time between the start of a turn and its reading of the clock. A longer pause of the thread
 /// would look like a step, so such a reading is dropped.
 const CLOCK_WITHIN: Duration = Duration::from_millis(10);
@@ -114,13 +110,10 @@ pub trait NodeHandle: Send {
     fn send_internal(&mut self, _: &Flow, _: Bytes) -> bool {
         false
     }
-    /// Whether another node holds a floating address.
-    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
-        false
-    }
-    /// Whether a majority of the cluster confirms this node. A standalone node needs none.
-    fn has_lease(&self) -> bool {
-        true
+    /// The term of the node's lease, which changes with each lapse; `None` without a lease. A standalone node has
+    /// one term for ever.
+    fn lease_term(&self) -> Option<u64> {
+        Some(0)
     }
     /// The time of day at `now`, which must be the present. With `None`, the shard keeps its last reading.
     fn clock(&self, _now: Instant) -> Option<WallClock> {
@@ -189,7 +182,7 @@ pub struct Shard<M: Machine> {
     /// STUN answers to one batch of datagrams.
     stun_answers: Vec<(std::net::SocketAddr, Bytes)>,
     pub(super) failures: Vec<Failure>,
-    pub(super) held_back: HeldBack,
+    pub(super) lease: LeaseWatch,
     /// ICMP errors about messages that another shard sent.
     pub(super) unmatched: Vec<Unreached>,
     /// Messages received in this wake-up and not yet handled.
@@ -203,9 +196,6 @@ pub struct Shard<M: Machine> {
     left_over: bool,
     /// The time since which every turn has left items unread.
     waiting_since: Option<Instant>,
-    had_lease: bool,
-    /// See [`LEASE_NOTICE`].
-    streams_wait_until: Option<Instant>,
     pub(super) stopping: Option<Instant>,
 }
 
@@ -240,15 +230,13 @@ impl<M: Machine> Shard<M> {
             stun_rate: stun::Rate::new(stun_per_second),
             stun_answers: Vec::new(),
             failures: Vec::new(),
-            held_back: HeldBack::default(),
+            lease: LeaseWatch::default(),
             unmatched: Vec::new(),
             inbox: Vec::new(),
             taken: 0,
             to_wake: 0,
             left_over: false,
             waiting_since: None,
-            had_lease: false,
-            streams_wait_until: None,
             stopping: None,
         };
         shard.listen(parts.interfaces)?;
@@ -319,13 +307,9 @@ impl<M: Machine> Shard<M> {
     }
 
     fn follow_lease(&mut self, now: Instant) {
-        self.streams_wait_until.take_if(|until| *until <= now);
-        let has_lease = self.node.has_lease();
-        if self.had_lease && !has_lease {
-            self.streams_wait_until = Some(now + LEASE_NOTICE);
+        if self.lease.follow(now, self.node.lease_term()) {
+            self.feed(Input::Command(CoreCommand::MajorityLost(now)), now);
         }
-        self.had_lease = has_lease;
-        self.held_back.follow_lease(now, has_lease);
     }
 
     /// Measures the queue delay. Unread items arrived after the sockets were last found empty, so
@@ -347,7 +331,6 @@ impl<M: Machine> Shard<M> {
         let next = [self.machine.deadline(), self.tcp.deadline(), self.node.deadline(), stop]
             .into_iter()
             .flatten()
-            .chain(self.streams_wait_until)
             .min();
         next.map(|at| at.saturating_duration_since(now))
     }
@@ -442,7 +425,7 @@ impl<M: Machine> Shard<M> {
         }
         // Without a lease the node has no floating address, so these datagrams may have waited through
         // a stall. Their senders repeat them to the holder, which may have answered already.
-        if socket.is_floating() && !self.node.has_lease() {
+        if socket.is_floating() && self.node.lease_term().is_none() {
             self.inbox.truncate(before);
         }
         self.left_over |= more;
@@ -459,9 +442,6 @@ impl<M: Machine> Shard<M> {
     }
 
     fn take_tcp(&mut self, now: Instant) {
-        if self.streams_wait_until.is_some() {
-            return;
-        }
         while let Some(event) = self.tcp.next_event() {
             match event {
                 TcpEvent::Message { flow, data } => {
@@ -534,6 +514,14 @@ impl<M: Machine> Shard<M> {
 
     fn command(&mut self, command: Command<M>, now: Instant) {
         match command {
+            Command::Input(input @ Input::Command(CoreCommand::MajorityBack { term })) => {
+                self.lease.confirm(term);
+                if self.node.lease_term() == Some(term) {
+                    self.feed(input, now);
+                } else {
+                    self.follow_lease(now);
+                }
+            }
             Command::Input(input) => self.feed(input, now),
             Command::Reset(addresses) => {
                 self.disconnect(&addresses, tcp::AddressLoss::Certain, now)

@@ -29,7 +29,7 @@ impl<M: Machine> Shard<M> {
             Destination::Flow(flow) => match flow.conn {
                 // The connection has ended with the move of its address.
                 None if flow.transport.is_reliable() => Err(SendError::Closed),
-                None => self.send_datagram(flow, data, token, now),
+                None => self.send_datagram(flow, data, token),
                 Some(conn) if remote_flow::split(conn).is_some() => {
                     match self.node.send_on_remote_flow(&flow, &data) {
                         true => Ok(()),
@@ -57,7 +57,6 @@ impl<M: Machine> Shard<M> {
         flow: Flow,
         data: Bytes,
         token: Option<SendToken>,
-        now: Instant,
     ) -> Result<(), SendError> {
         if flow.local == INTERNAL {
             return self
@@ -65,10 +64,6 @@ impl<M: Machine> Shard<M> {
                 .send_internal(&flow, data)
                 .then_some(())
                 .ok_or(SendError::Unreachable);
-        }
-        let is_elsewhere = || self.node.is_held_elsewhere(flow.local.ip());
-        if token.is_some_and(|token| !self.held_back.may_send(now, token, is_elsewhere)) {
-            return Err(SendError::Unreachable);
         }
         match self.node.send_by_holder(&flow, &data) {
             Some(true) => Ok(()),
@@ -137,7 +132,7 @@ impl<M: Machine> Shard<M> {
                 let local = self.local_for(interface, &target, bound);
                 let local = local.ok_or(SendError::Unreachable)?;
                 let flow = Flow { interface, transport: Transport::Udp, local, remote, conn: None };
-                self.send_datagram(flow, data, token, now)
+                self.send_datagram(flow, data, token)
             }
             Transport::Tcp | Transport::Tls | Transport::Sctp => {
                 let domain = self.front.domain(target.domain);
@@ -282,11 +277,8 @@ impl<M: Machine> Shard<M> {
                 continue;
             }
             let was_blocked = socket.blocked;
-            let done = socket.flush(&mut self.send, &mut self.failures, |token| {
-                // The process may have stalled since the turn began.
-                self.held_back.follow_lease(now, self.node.has_lease());
-                self.held_back.add(now, token)
-            });
+            let awaits_address = self.lease.awaits_address(now);
+            let done = socket.flush(&mut self.send, &mut self.failures, awaits_address);
             self.stats.udp_out.add(done.datagrams);
             self.stats.udp_out_bytes.add(done.bytes);
             self.stats.udp_errors.add(done.errors);

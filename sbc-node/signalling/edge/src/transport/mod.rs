@@ -5,7 +5,6 @@
 
 mod conn;
 pub mod connection_policy;
-pub mod held_back;
 pub mod identity;
 pub mod mmsg;
 pub mod open_connections;

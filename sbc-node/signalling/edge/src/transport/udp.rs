@@ -169,13 +169,13 @@ impl UdpListener {
         true
     }
 
-    /// Sends the queued datagrams until the socket is full. Failures are added to `failed`, but a
-    /// datagram that a lapse of the lease holds back counts as lost if `hold_back` agrees.
+    /// Sends the queued datagrams until the socket is full. Failures are added to `failed`. With
+    /// `awaits_address`, a datagram that a lapse of the lease holds back only counts as lost.
     pub fn flush(
         &mut self,
         batch: &mut Messages,
         failed: &mut Vec<Failure>,
-        mut hold_back: impl FnMut(SendToken) -> bool,
+        awaits_address: bool,
     ) -> Flushed {
         let mut done = Flushed::default();
         // Each pending ICMP error, even from another destination, fails one send without trying the
@@ -213,7 +213,7 @@ impl UdpListener {
                     refusals = 0;
                     done.errors += 1;
                     if let Some(Outgoing { token: Some(token), .. }) = self.queue.pop_front()
-                        && !(self.is_lapse(&e) && hold_back(token))
+                        && !(awaits_address && self.is_lapse(&e))
                     {
                         failed.push((token, send_error(e.raw_os_error().unwrap_or(0))));
                     }

@@ -183,3 +183,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn held_timers_wait_in_their_order_and_wake_nobody() {
+    let t0 = Instant::now();
+    let mut wheel = TimerWheel::new(t0);
+    let keys = [1, 2, 3, 5, 7].map(|n| wheel.insert(t0 + ms(u64::from(n) * 100), n));
+    let is_odd = |n: u32| n % 2 == 1;
+    let now = t0 + ms(10_000);
+    assert_eq!(wheel.pop_unless(now, is_odd), Some((t0 + ms(200), 2)));
+    assert_eq!(wheel.pop_unless(now, is_odd), None);
+    assert_eq!((wheel.deadline(), drain(&mut wheel, now)), (None, vec![]));
+
+    wheel.cancel(keys[2]);
+    assert!(wheel.move_to(keys[3], 20_000));
+    wheel.release_held();
+    assert_eq!(drain(&mut wheel, now), [1, 7]);
+    assert_eq!(drain(&mut wheel, t0 + ms(20_000)), [5]);
+    assert!(wheel.is_empty());
+}

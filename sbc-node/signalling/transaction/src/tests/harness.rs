@@ -158,6 +158,11 @@ impl Bench {
         self.drain();
     }
 
+    pub(super) fn hurry(&mut self, id: ClientId) {
+        self.layer.hurry_request(self.now, id);
+        self.drain();
+    }
+
     pub(super) fn cancel(&mut self, id: ClientId, reason: Option<&str>) {
         self.layer.cancel(self.now, id, reason.map(Lines::reason).unwrap_or_default());
         self.drain();

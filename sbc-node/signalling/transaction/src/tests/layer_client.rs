@@ -536,3 +536,14 @@ fn rfc3261_18_1_1_a_connection_that_closes_unanswered_leads_back_to_udp() {
     b.run_dry();
     assert_eq!(b.ladder(), ["0 -> INVITE", "0 -> INVITE", "0 ! response 200"]);
 }
+
+#[test]
+fn a_hurried_request_is_sent_twice_and_retransmitted_early_only_over_udp() {
+    for (transport, times) in [(Udp, &[0, 0, 125, 375, 875][..]), (Tcp, &[0])] {
+        let mut b = Bench::new(transport);
+        let id = b.request(Method::Bye, 0, Large::Udp);
+        b.hurry(id);
+        b.run_to(1_000);
+        assert_eq!(b.ladder(), Vec::from_iter(times.iter().map(|ms| format!("{ms} -> BYE"))));
+    }
+}

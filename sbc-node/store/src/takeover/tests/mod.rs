@@ -191,8 +191,11 @@ fn the_shards_learn_of_the_majority_only_after_they_have_dropped_the_lost_calls(
     w.node(1).commands.clear();
     w.node(1).is_cut_off = false;
     w.run_ms(500);
-    let expected =
-        [CoreCommand::Forget(call), CoreCommand::MajorityBack, CoreCommand::Drain(false)];
+    let expected = [
+        CoreCommand::Forget(call),
+        CoreCommand::MajorityBack { term: 1 },
+        CoreCommand::Drain(false),
+    ];
     assert_eq!(w.node(1).commands, expected);
 }
 
@@ -256,7 +259,7 @@ fn a_node_that_starts_without_a_quorum_soon_acts_as_one_that_has_lost_it() {
     assert!(w.node(1).is_draining);
     w.node(1).is_cut_off = false;
     w.run_ms(REPAIR_MS);
-    assert!(w.node(1).commands.contains(&CoreCommand::MajorityBack));
+    assert!(w.node(1).commands.contains(&CoreCommand::MajorityBack { term: 1 }));
     assert!(!w.node(1).is_draining);
 }
 
@@ -269,7 +272,7 @@ fn a_regained_quorum_reopens_no_node_that_drains_or_stops() {
             w.write(1, Command::drain(NodeId(1), false));
         }
         w.node(1).admission = if is_closed { Admission::Closed } else { Admission::Open };
-        w.give(1, Input::Event(Event::QuorumLost));
+        w.lapse(1);
         assert!(w.node(1).commands.contains(&CoreCommand::Drain(true)));
         w.give(1, Input::Event(Event::QuorumRegained));
         w.run_ms(REPAIR_MS);
@@ -284,7 +287,7 @@ fn the_shards_get_a_group_back_only_when_its_address_can_be_taken() {
     let held = CoreCommand::Group { group: 1, change: GroupChange::Held };
     w.node(1).commands.clear();
     w.node(1).confirmed_at -= Duration::from_millis(200);
-    w.give(1, Input::Event(Event::QuorumLost));
+    w.lapse(1);
     w.give(1, Input::Event(Event::QuorumRegained));
     assert_eq!(w.holder(1), None);
     assert!(!w.node(1).commands.contains(&held));
@@ -396,7 +399,7 @@ fn an_address_stays_off_while_the_hand_over_of_a_drain_may_be_committed() {
     w.node(1).latency = Duration::from_millis(400);
     w.write(2, Command::drain(NodeId(1), false));
     w.run_ms(100);
-    w.give(1, Input::Event(Event::QuorumLost));
+    w.lapse(1);
     w.give(1, Input::Event(Event::QuorumRegained));
     w.run_ms(200);
     assert_eq!(w.holder(1), None);
@@ -549,6 +552,23 @@ fn an_address_that_the_kernel_refuses_raises_an_alarm_until_it_is_back() {
     w.node(1).is_broken = false;
     w.run_ms(200);
     assert_eq!((w.holder(1), problems(&mut w, 1)), (Some(1), vec![]));
+}
+
+#[test]
+fn the_calls_of_an_address_that_no_node_takes_are_not_paused_for_ever() {
+    let mut w = World::new(&[ONE]);
+    w.node(1).commands.clear();
+    w.write(1, Command::drain(NodeId(1), false));
+    let has_moved = |w: &mut World| {
+        w.node(1)
+            .commands
+            .iter()
+            .any(|it| matches!(it, CoreCommand::Group { change: GroupChange::Moved { .. }, .. }))
+    };
+    w.run_ms(29_000);
+    assert_eq!((w.holder(1), has_moved(&mut w)), (None, false));
+    w.run_ms(2_000);
+    assert!(has_moved(&mut w));
 }
 
 #[test]

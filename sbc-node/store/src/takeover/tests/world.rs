@@ -42,6 +42,7 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) machine: Takeover,
     pub(super) confirmed_at: Instant,
+    term: u64,
     /// It gets no lease, and its proposals time out.
     pub(super) is_cut_off: bool,
     /// Its process does not run.
@@ -90,6 +91,7 @@ struct NodeHost<'a> {
     now: Instant,
     tables: &'a Tables,
     confirmed_at: Instant,
+    term: u64,
     has_carrier: bool,
     connected: &'a [NodeId],
     admission: Admission,
@@ -104,6 +106,10 @@ struct NodeHost<'a> {
 impl Host for NodeHost<'_> {
     fn lease_age(&self) -> Option<Duration> {
         Some(self.now - self.confirmed_at).filter(|age| *age < Timing::DEFAULT.lease)
+    }
+
+    fn lease_term(&self) -> Option<u64> {
+        self.lease_age().map(|_| self.term)
     }
 
     fn read<R>(&self, look: impl FnOnce(&Tables) -> R) -> R {
@@ -222,6 +228,12 @@ impl World {
         self.give(n, Input::Tick);
     }
 
+    /// The lease of a node has lapsed, and is back already.
+    pub(super) fn lapse(&mut self, n: usize) {
+        self.node(n).term += 1;
+        self.give(n, Input::Tick);
+    }
+
     /// Writes a command as node `n`.
     pub(super) fn write(&mut self, n: usize, command: Command) {
         self.log.write(self.nodes[n - 1].id, command);
@@ -293,6 +305,7 @@ impl World {
             }
         } else if age >= RENEW_EVERY {
             node.confirmed_at = now;
+            node.term += u64::from(age >= Timing::DEFAULT.lease);
             self.log.declare_up(node.id);
             self.report_moves();
             if age >= Timing::DEFAULT.lease {
@@ -344,6 +357,7 @@ impl World {
                 now: self.now,
                 tables: self.log.tables(),
                 confirmed_at: node.confirmed_at,
+                term: node.term,
                 has_carrier: node.has_carrier,
                 connected: &connected,
                 admission: node.admission,
@@ -389,6 +403,7 @@ impl Node {
             announcements: 0,
             early_resets: Vec::new(),
             confirmed_at: now,
+            term: 0,
             is_cut_off: false,
             is_stopped: false,
             is_deaf: false,

@@ -3,6 +3,7 @@
 mod in_flight;
 mod in_transit;
 mod outage;
+mod paused;
 mod removed_trunk;
 
 use super::basic::*;

@@ -39,7 +39,7 @@ impl World {
         waiting
     }
 
-    /// Reports a change of the group, and returns the parked messages to the shard as the edge does.
+    /// Reports a change of the group, and returns the postponed INVITEs to the shard as the edge does.
     fn group_is(&mut self, change: GroupChange) {
         self.input(Input::Command(Command::Group { group: GROUP, change }));
         for (_, input) in std::mem::take(&mut self.shards) {
@@ -525,6 +525,9 @@ fn a_node_that_lost_the_address_answers_no_call() {
     let invite = ringing(&mut w);
     w.group_is(GroupChange::Lost);
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.nothing(Who::A);
+    w.group_is(moved(&[]));
+    w.expect(Who::B, "CANCEL");
     assert_hung_up_unanswered(&mut w);
 }
 
@@ -558,7 +561,8 @@ fn withheld() -> (World, Message) {
     w.hold_stores = true;
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let id = w.held.pop_front().unwrap();
-    w.input(Input::StoredWithoutLease(id));
+    w.group_is(GroupChange::Lost);
+    w.input(Input::Stored { id, replicated: false });
     w.hold_stores = false;
     w.nothing(Who::A);
     w.nothing(Who::B);
@@ -567,20 +571,13 @@ fn withheld() -> (World, Message) {
 
 #[test]
 fn an_answer_whose_write_failed_with_the_lease_is_sent_when_the_lease_is_back() {
-    for shard_was_informed in [true, false] {
-        let (mut w, invite) = withheld();
-        if shard_was_informed {
-            w.group_is(GroupChange::Lost);
-        }
-        w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-        if shard_was_informed {
-            w.nothing(Who::A);
-            w.group_is(GroupChange::Held);
-        }
-        let ok = w.expect(Who::A, "200");
-        talk(&mut w, &ok, Who::B, &invite);
-        assert_eq!(w.cdrs.iter().map(|cdr| cdr.status).collect::<Vec<_>>(), [200]);
-    }
+    let (mut w, invite) = withheld();
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.nothing(Who::A);
+    w.group_is(GroupChange::Held);
+    let ok = w.expect(Who::A, "200");
+    talk(&mut w, &ok, Who::B, &invite);
+    assert_eq!(w.cdrs.iter().map(|cdr| cdr.status).collect::<Vec<_>>(), [200]);
 }
 
 #[test]
@@ -598,7 +595,6 @@ fn an_answer_whose_write_failed_with_the_lease_is_left_to_a_node_that_has_its_re
 fn a_withheld_answer_ends_if_no_node_has_its_record_or_the_callee_has_given_up() {
     for (after_ms, change) in [(0, moved(&[])), (32_000, GroupChange::Held)] {
         let (mut w, _) = withheld();
-        w.group_is(GroupChange::Lost);
         w.ms(after_ms);
         w.group_is(change);
         assert_hung_up_unanswered(&mut w);
@@ -612,7 +608,8 @@ fn a_node_without_a_lease_answers_calls_at_addresses_that_do_not_float() {
     w.hold_stores = true;
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let id = w.held.pop_front().unwrap();
-    w.input(Input::StoredWithoutLease(id));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
+    w.input(Input::Stored { id, replicated: false });
     let ok = w.expect(Who::A, "200");
     talk(&mut w, &ok, Who::B, &invite);
 }
@@ -715,6 +712,7 @@ fn a_bye_that_waits_for_dtmf_is_sent_before_the_address_leaves() {
     assert_eq!(bye.header(HeaderName::Reason), Some("Q.850;cause=16"));
     w.nothing(Who::B);
     w.answer(Who::A, &bye, 200, "", "");
+    w.group_is(moved(&[]));
     assert_eq!((w.cdrs[0].ended_by, w.ended), (EndedBy::Callee, 1));
 }
 
@@ -782,5 +780,5 @@ fn a_ringing_call_gets_no_first_commit_while_its_address_is_away() {
     w.answer(Who::B, &invite, 180, "bobtag", "");
     assert_eq!(w.records.len(), 1);
     w.group_is(GroupChange::Held);
-    assert_eq!(w.records.len(), 2);
+    assert_ne!(w.records.last().unwrap().early, w.records[0].early, "the 180 is written");
 }

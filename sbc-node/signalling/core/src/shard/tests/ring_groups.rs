@@ -74,7 +74,6 @@ fn a_call_that_moves_while_a_member_rings_goes_on_with_the_others_and_the_fallba
         c.wait_s(4);
         let w = &mut c.h.w;
         assert_eq!(w.core.hand_over(w.now, &mut w.anchor, &[1], HandOverRound::Last), 0);
-        assert!(w.core.calls().next().is_none(), "the call is only its record");
         w.input(Input::Command(Command::Group { group: 1, change: GroupChange::Held }));
         c.wait_s(5);
         assert_eq!(offers(&c), before);

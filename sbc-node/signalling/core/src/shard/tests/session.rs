@@ -661,7 +661,7 @@ fn a_node_alone_ends_no_committed_call_by_itself() {
     w.ms(700_000);
     w.nothing(Who::A);
     assert!(w.cdrs.is_empty());
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     for who in [Who::A, Who::B] {
         let bye = w.expect(who, "BYE");
         w.answer(who, &bye, 200, "", "");
@@ -675,7 +675,7 @@ fn a_node_alone_ends_no_committed_call_by_itself() {
     let session = crate::media::MediaId(w.records[0].id.0);
     w.input(Input::Command(Command::MajorityLost(w.now)));
     w.input(Input::MediaTimeout { session });
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     w.nothing(Who::A);
     w.input(Input::Command(Command::MajorityLost(w.now)));
     hang_up(&mut w, &call);

@@ -100,6 +100,8 @@ fn a_node_without_a_majority_refuses_nothing_that_another_one_has_passed_on() {
     w.input(Input::Command(Command::MajorityLost(w.now)));
     let data = wire_form(&a_request(&mut w, &call.ok, "BYE", 102, "")).into();
     w.input(Input::Here { flow: Who::A.flow(), data });
+    w.ms(32_000);
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     w.nothing(Who::A);
     w.assert_clean();
 }
@@ -190,7 +192,7 @@ fn a_change_without_a_majority_is_counted_and_written_when_that_returns() {
     a_says(&mut w, &call, "ACK", 102, "");
     assert_eq!(w.core.stats().unreplicated, 1);
     w.records.clear();
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     let [record] = &w.records[..] else { panic!("{:?}", w.records) };
     assert_eq!(record.b.sdp_local.as_deref(), Some(invite.body()));
 }

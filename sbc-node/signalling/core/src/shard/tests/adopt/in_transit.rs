@@ -11,12 +11,8 @@ use crate::shard::tests::basic::*;
 use crate::shard::tests::world::*;
 use crate::sip::{Message, parse};
 
-/// Reports a change of the group, and returns the waiting messages to the shard as the edge does.
 fn group_is(w: &mut World, change: GroupChange) {
     w.input(Input::Command(Command::Group { group: FLOATING, change }));
-    for (_, input) in std::mem::take(&mut w.shards) {
-        w.input(input);
-    }
 }
 
 fn lose_call(w: &mut World) {
@@ -171,7 +167,6 @@ fn an_offer_that_is_committed_in_transit_goes_on_when_the_address_is_back() {
     w.nothing(Who::B);
     take_over(&w).expect(Who::A, "491");
     group_is(&mut w, GroupChange::Held);
-    end_commit(&mut w, true);
     w.expect(Who::B, "INVITE");
 }
 
@@ -196,8 +191,8 @@ fn a_2xx_whose_commit_fails_in_transit_stays_in_the_record_until_the_address_is_
     a_says(&mut w, &call, "INVITE", 102, &hold_offer());
     let invite = w.expect(Who::B, "INVITE");
     w.hold_stores = true;
-    group_is(&mut w, GroupChange::Lost);
     w.answer(Who::B, &invite, 200, "", &hold_answer());
+    group_is(&mut w, GroupChange::Lost);
     end_commit(&mut w, false);
     w.nothing(Who::A);
     take_over(&w).expect(Who::A, "200");
@@ -260,6 +255,7 @@ fn a_final_response_without_an_ack_is_repeated_when_its_address_is_back() {
         w.answer(Who::B, &invite, status, "", &rest);
         let first = w.expect(Who::A, &status.to_string());
         group_is(&mut w, GroupChange::Lost);
+        w.ms(5_000);
         w.nothing(Who::A);
         group_is(&mut w, GroupChange::Held);
         w.ms(after_ms);

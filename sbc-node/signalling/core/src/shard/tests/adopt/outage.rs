@@ -144,7 +144,7 @@ fn a_transfer_from_before_a_short_outage_shows_it_when_its_target_answers() {
     w.input(Input::Command(Command::MajorityLost(w.now)));
     w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
     w.ms(7_000);
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
     assert!(w.core.calls().any(|call| call.is_silent));
     w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
@@ -212,7 +212,7 @@ fn a_call_that_falls_silent_without_a_majority_is_not_billed_for_the_wait() {
     w.ms(304_000);
     time_out(&mut w);
     w.ms(600_000);
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
     time_out(&mut w);
     assert_eq!(billed(&w), (4, true));
 }
@@ -226,7 +226,8 @@ fn a_call_whose_address_was_away_without_a_majority_has_had_an_outage() {
         w.input(Input::Command(Command::MajorityLost(w.now)));
         w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
         w.ms(60_000);
-        w.input(Input::Command(Command::MajorityBack));
+        w.input(Input::Command(Command::MajorityBack { term: 1 }));
+        w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
         send_media(&mut w, sides);
         w.ms(1_000);
         command(&mut w, Command::Hangup);
@@ -239,14 +240,15 @@ fn a_call_that_is_served_after_an_outage_of_the_cluster_gets_a_newer_record() {
     for (lost_ms, loses_address, writes) in
         [(900, true, 0), (2_800, true, 1), (60_000, false, 1), (60_000, true, 0)]
     {
-        let (mut w, _) = call_with(settings(1));
+        let groups = [u32::from(loses_address); 2];
+        let (mut w, _) = call_with(Settings { groups, ..settings(1) });
         let (group, before) = (w.records[0].group(), w.records.len());
         w.input(Input::Command(Command::MajorityLost(w.now)));
         if loses_address {
             w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
         }
         w.ms(lost_ms);
-        w.input(Input::Command(Command::MajorityBack));
+        w.input(Input::Command(Command::MajorityBack { term: 1 }));
         w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
         assert_eq!(w.records.len() - before, writes, "after {lost_ms} ms");
     }
@@ -262,7 +264,8 @@ fn a_stall_counts_as_time_without_a_majority() {
     w.input(Input::Command(Command::MajorityLost(began)));
     w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
     w.ms(700);
-    w.input(Input::Command(Command::MajorityBack));
+    w.input(Input::Command(Command::MajorityBack { term: 1 }));
+    w.input(Input::Command(Command::Group { group, change: GroupChange::Held }));
     command(&mut w, Command::Hangup);
     assert_eq!(billed(&w), (4, true));
 }
@@ -279,7 +282,7 @@ fn a_call_whose_commit_was_open_at_the_loss_of_the_majority_must_show_media_afte
         w.ms(4_000);
         w.input(Input::Command(Command::MajorityLost(w.now)));
         w.ms(10_000);
-        w.input(Input::Command(Command::MajorityBack));
+        w.input(Input::Command(Command::MajorityBack { term: 1 }));
         send_media(&mut w, sides);
         w.ms(20_000);
         time_out(&mut w);

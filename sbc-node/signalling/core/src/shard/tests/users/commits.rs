@@ -158,7 +158,7 @@ fn a_late_commit_or_a_long_time_without_a_majority_gets_a_200_that_is_counted() 
 fn at_an_address_that_stays_a_change_waits_for_the_majority_again_in_each_outage() {
     for contact in [CONTACT, REMOVAL] {
         let mut w = alone();
-        w.input(Input::Command(Command::MajorityBack));
+        w.input(Input::Command(Command::MajorityBack { term: 1 }));
         for _ in 0..5 {
             w.says(Who::B, &text(contact));
             lose_lease(&mut w);

@@ -29,7 +29,7 @@ fn handed_over_without_lease() -> World {
     let mut w = handed_over();
     group_changes(&mut w, GroupChange::Lost);
     while let Some(id) = w.held.pop_front() {
-        w.input(Input::StoredWithoutLease(id));
+        w.input(Input::Stored { id, replicated: false });
     }
     w.nothing(Who::A);
     w.forget(Who::B);
@@ -324,6 +324,7 @@ fn a_call_that_comes_back_before_its_address_ends_the_transfer_that_no_record_ha
     w.input(Input::Command(Command::Forget(record.id)));
     assert_eq!(w.overruled, [record.id]);
     w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    group_changes(&mut w, GroupChange::Held);
     assert_eq!((w.core.stats().adopted, w.core.stats().calls_up), (1, 1));
     assert_eq!(w.cdrs[1].answered_ms, None);
 }
