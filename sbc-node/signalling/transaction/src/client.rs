@@ -481,14 +481,27 @@ impl<O: Copy> TransactionLayer<O> {
     /// §18.2.2). Only a WebSocket client cannot do that (RFC 7118 §5), so its requests fail too.
     /// A request also fails if its connection ends after a probe: its final response may be lost already.
     pub fn handle_conn_closed(&mut self, now: Instant, flow: &Flow) {
-        let range = (flow.remote, 0)..=(flow.remote, u32::MAX);
-        let on_it: Vec<u32> = self.by_stream.range(range).map(|&(_, index)| index).collect();
+        let requests = self.requests_on(flow);
+        self.lose_connection(now, flow, &requests);
+    }
+
+    /// The open requests that have left by a connection.
+    pub fn requests_on(&mut self, flow: &Flow) -> Vec<ClientId> {
+        let to_peer = self.by_stream.range((flow.remote, 0)..=(flow.remote, u32::MAX));
+        let on_flow = |&(_, index): &(_, u32)| {
+            let (generation, client) = self.clients.get(index)?;
+            went_by(&client.dest, flow).then_some(ClientId { index, generation })
+        };
+        to_peer.filter_map(on_flow).collect()
+    }
+
+    /// Like [`handle_conn_closed`](Self::handle_conn_closed), for the requests that were on a connection when it
+    /// closed. Later ones to the same peer have a new connection.
+    pub fn lose_connection(&mut self, now: Instant, flow: &Flow, requests: &[ClientId]) {
         let is_last_transport = matches!(flow.transport, Transport::Ws | Transport::Wss);
-        for index in on_it {
+        for id in requests {
+            let Some(index) = self.clients.check(id.index, id.generation) else { continue };
             let Some((generation, client)) = self.clients.get(index) else { continue };
-            if !went_by(&client.dest, flow) {
-                continue;
-            }
             if client.is_unanswered() {
                 self.client_send_failed(now, index, generation, SendError::Closed);
             } else if is_last_transport || client.connection == Connection::Probed {

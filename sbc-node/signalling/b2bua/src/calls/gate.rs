@@ -25,6 +25,7 @@ use crate::in_dialog::commit;
 use crate::net::Flow;
 use crate::sip::{Message, Method};
 use crate::takeover::hand_over::{SENDER_WAITS, group_of, leaves_to_next_holder};
+use crate::transaction::ClientId;
 use crate::view::{CallView, CallViews};
 
 /// Keeps a message in the backlog, or drops it, if it cannot be handled now. Returns true if it did.
@@ -170,7 +171,7 @@ impl CallTable {
         match event {
             Deferred::Input(input) => return Some(input),
             Deferred::Message(message) => return message.into_input(cx),
-            Deferred::ConnClosed(flow) => self.conn_closed(cx, &flow),
+            Deferred::ConnClosed(flow, requests) => self.lose_connection(cx, &flow, requests),
             Deferred::FailedWrite(id) => self.write_after_pause(cx, id),
             Deferred::FailedRequest(purpose, error) => self.client_failed(cx, purpose, error),
             Deferred::Transfer(step) => self.transfer(cx, step),
@@ -181,22 +182,27 @@ impl CallTable {
 
     /// A connection has ended. Calls outlive their connections.
     pub fn conn_closed(&mut self, cx: &mut Cx<'_>, flow: &Flow) {
+        let requests = cx.env.txn.requests_on(flow);
+        self.lose_connection(cx, flow, requests);
+    }
+
+    fn lose_connection(&mut self, cx: &mut Cx<'_>, flow: &Flow, requests: Vec<ClientId>) {
         // The last responses of the connection may wait in the backlog, so its transactions must not fail yet.
         if is_in_transit(cx, flow) {
-            return cx.env.node.gate.defer(Deferred::ConnClosed(*flow));
+            return cx.env.node.gate.defer(Deferred::ConnClosed(*flow, requests));
         }
         if let Some(conn) = flow.conn {
             let mut calls = cx.env.dialogs.calls_by(conn);
             let all = calls.len();
             calls.retain(|call| !cx.env.node.gate.is_paused(*call));
             if calls.len() < all {
-                cx.env.node.gate.defer(Deferred::ConnClosed(*flow));
+                cx.env.node.gate.defer(Deferred::ConnClosed(*flow, Vec::new()));
             }
             for key in calls {
                 self.with(cx, key, |call, cx| call.lose_connection(cx, conn));
             }
         }
-        cx.env.txn.handle_conn_closed(cx.now, flow);
+        cx.env.txn.lose_connection(cx.now, flow, &requests);
     }
 
     /// A write has failed while its call was paused. The node may be able to write again, so a response or a

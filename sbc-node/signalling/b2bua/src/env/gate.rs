@@ -13,6 +13,7 @@ use crate::env::dialog_table::DialogTable;
 use crate::net::{Flow, SendError};
 use crate::registrar::PhoneMove;
 use crate::sip::Message;
+use crate::transaction::ClientId;
 
 /// The most SIP messages that wait in one shard. Further ones are dropped, like datagrams.
 const MESSAGES_MAX: usize = 16_384;
@@ -24,8 +25,8 @@ const EVENTS_MAX: usize = 262_144;
 pub enum Deferred {
     Input(Input),
     Message(Box<DeferredMessage>),
-    /// The end of a connection. The registrar has had it already.
-    ConnClosed(Flow),
+    /// The end of a connection, with our requests that were open on it. The registrar has had it already.
+    ConnClosed(Flow, Vec<ClientId>),
     FailedWrite(StoreId),
     FailedRequest(Purpose, Option<SendError>),
     Transfer(Step),
@@ -126,7 +127,7 @@ impl Gate {
         self.messages = 0;
         let mut closed = HashSet::new();
         for event in backlog.iter_mut().rev() {
-            if let Deferred::ConnClosed(flow) = event {
+            if let Deferred::ConnClosed(flow, _) = event {
                 closed.insert(flow.conn);
             } else if let Deferred::Message(deferred) = event {
                 deferred.is_connected &= !closed.contains(&deferred.flow.conn);
