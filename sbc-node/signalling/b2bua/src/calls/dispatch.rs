@@ -440,7 +440,7 @@ impl CallTable {
             }
             Command::HangupAll => {
                 // The backlog comes first, because it may have a peer's BYE.
-                if self.resume(cx, |call, cx| !may_be_taken_over(call, cx)) {
+                if self.resume(cx, |call, cx| !may_be_taken_over(call.facts, cx)) {
                     let again = Input::Command(Command::HangupAll);
                     return cx.env.node.gate.defer(Deferred::Input(again));
                 }

@@ -1,10 +1,11 @@
 //! The end of a call: BYE on both legs, or CANCEL and a final failure, and cleaning up.
 
 use super::call::Call;
+use super::gate::may_be_taken_over;
 use crate::call::{
     ExchangeKind, Facts, FinalRefusal, Leg, PendingRefusal, Phase, PutOff, SessionFailure, Step,
 };
-use crate::contract::{CdrLeg, EndCause, EndedBy, Event, Record, Written};
+use crate::contract::{CdrLeg, EndCause, EndedBy, Event, Record};
 use crate::dialogs::hurry_unrecorded_bye;
 use crate::ending::cdr::cdr_of;
 use crate::ending::last_record;
@@ -292,7 +293,7 @@ impl Call {
 fn waits_for_majority(cx: &Cx<'_>, facts: &Facts, by: EndedBy) -> Option<EndCause> {
     match by {
         EndedBy::Sbc(cause) if cause != EndCause::Operator => {
-            (cx.env.node.lacks_majority() && facts.written() == Written::Committed).then_some(cause)
+            may_be_taken_over(facts, cx).then_some(cause)
         }
         EndedBy::Sbc(_) | EndedBy::Caller | EndedBy::Callee => None,
     }

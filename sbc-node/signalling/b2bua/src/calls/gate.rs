@@ -17,7 +17,7 @@ use std::time::Duration;
 use super::CallTable;
 use super::call::Call;
 use super::hand_over::end_without_address;
-use crate::call::{Awaited, CallKey};
+use crate::call::{Awaited, CallKey, Facts};
 use crate::call_id::CallId;
 use crate::contract::{Command, ComponentCommand, Input, MediaReport, StoreId, Written};
 use crate::env::{Cx, Deferred, DeferredMessage, GroupState, Location};
@@ -53,9 +53,10 @@ pub(super) fn defer_message(cx: &mut Cx<'_>, flow: &Flow, message: &Message) {
 
 fn must_wait(cx: &Cx<'_>, flow: &Flow, message: &Message) -> bool {
     let gate = &cx.env.node.gate;
-    let (tag, purpose) = match message.method() {
-        Some(_) => (message.to_tag(), cx.env.txn.owner_of_request(message)),
-        None => (Some(message.from_tag()), cx.env.txn.purpose(message)),
+    let tag = local_tag(message);
+    let purpose = match message.is_request() {
+        true => cx.env.txn.owner_of_request(message),
+        false => cx.env.txn.purpose(message),
     };
     if tag.and_then(|tag| cx.env.dialogs.key_of(tag)).is_some_and(|call| gate.is_paused(call))
         || purpose.is_some_and(|purpose| gate.pauses(purpose, &cx.env.dialogs))
@@ -71,18 +72,25 @@ fn must_wait(cx: &Cx<'_>, flow: &Flow, message: &Message) -> bool {
     (is_in_call || may_be_repeated) && is_in_transit(cx, flow)
 }
 
+/// Our tag in a received message; `None` for a request outside a dialog.
+fn local_tag(message: &Message) -> Option<&str> {
+    if message.is_request() { message.to_tag() } else { Some(message.from_tag()) }
+}
+
 fn is_in_transit(cx: &Cx<'_>, flow: &Flow) -> bool {
     cx.group_state(flow) == GroupState::Absent
         && cx.env.node.groups.is_in_transit(cx.group_of_flow(flow))
 }
 
 impl DeferredMessage {
+    fn is_for_known_dialog(&self, cx: &Cx<'_>) -> bool {
+        local_tag(&self.message).is_some_and(|tag| cx.env.dialogs.knows(tag))
+    }
+
     /// Whether the sender has given up. It would send no ACK for a 2xx then.
     fn is_overdue(&self, cx: &Cx<'_>) -> bool {
         // The sender of a BYE has hung up, with or without our response.
-        let is_for_known_dialog =
-            self.message.to_tag().is_some_and(|tag| cx.env.dialogs.knows(tag));
-        if self.message.method() == Some(&Method::Bye) && is_for_known_dialog {
+        if self.message.method() == Some(&Method::Bye) && self.is_for_known_dialog(cx) {
             return false;
         }
         let begins_transaction = !matches!(
@@ -106,14 +114,9 @@ impl DeferredMessage {
         }
         cx.env.node.gate.replayed_from = Some(self.came_at);
         let (flow, data) = (self.flow, self.message.as_written().clone());
-        let tag = if self.message.is_request() {
-            self.message.to_tag()
-        } else {
-            Some(self.message.from_tag())
-        };
         let has_left = cx.group_state(&flow) == GroupState::Absent;
         Some(match self.is_passed_on {
-            true if tag.is_some_and(|tag| cx.env.dialogs.knows(tag)) => Input::Here { flow, data },
+            true if self.is_for_known_dialog(cx) => Input::Here { flow, data },
             false if !has_left => Input::Message { flow, data },
             // The connection has ended with the move, or is one of another node, which cannot be passed on to a
             // third one. The response needs a new connection (RFC 3261 §18.2.2).
@@ -244,7 +247,7 @@ impl CallTable {
         self.resume(cx, |call, cx| match cx.env.node.groups.location(group_of(call)) {
             Location::Here => true,
             Location::Leaving | Location::InTransit | Location::Inherited => false,
-            Location::Elsewhere => !may_be_taken_over(call, cx),
+            Location::Elsewhere => !may_be_taken_over(call.facts, cx),
         });
     }
 
@@ -279,8 +282,8 @@ impl CallTable {
 }
 
 /// Whether another node may have a call without this one's knowing.
-pub(super) fn may_be_taken_over(call: CallView<'_>, cx: &Cx<'_>) -> bool {
-    cx.env.node.lacks_majority() && call.facts.written() == Written::Committed
+pub(super) fn may_be_taken_over(facts: &Facts, cx: &Cx<'_>) -> bool {
+    cx.env.node.lacks_majority() && facts.written() == Written::Committed
 }
 
 impl Call {
