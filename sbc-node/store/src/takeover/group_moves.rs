@@ -21,7 +21,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// The longest wait for the shards in each of the last two steps.
 const STEP_WITHIN: Duration = Duration::from_secs(1);
 /// The time that the next holder gets to probe and take the addresses and to adopt the calls, before their
-/// parked messages go to it. Without the address it could not connect to a caller.
+/// waiting messages go to it. Without the address it could not connect to a caller.
 const SETTLE: Duration = Duration::from_millis(200);
 /// The time without a holder after which another node may have the group without our knowing.
 const OVERDUE: Duration = Duration::from_millis(500);

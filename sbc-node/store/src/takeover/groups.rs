@@ -79,7 +79,7 @@ impl Groups {
             row.is_some_and(|row| row.is_held_by(step.id)) && !is_ready
         };
         let tenure = |(group, addresses): (&u32, &Vec<IpAddr>)| {
-            // The shards send what they have withheld when a group is back, and no ACK is repeated.
+            // Paused calls send at once when their group is back, and an ACK that is lost then is not repeated.
             let is_returning = self.moves.is_in_transit(*group) && addresses.iter().any(is_missing);
             match tenure(step, holding, addresses) {
                 Tenure::Held if is_returning => (*group, Tenure::Vacant),
@@ -123,7 +123,7 @@ impl Groups {
             }
             GroupCommand::Returned(group) => {
                 // The calls that come back are adopted like those of another node. The reset comes
-                // first: a parked message has its call adopted at once, and that may open a connection.
+                // first: a waiting message has its call adopted at once, and that may open a connection.
                 step.push(self.disconnect(None, &[group], AddressLoss::Certain));
                 let change = GroupChange::Returned { calls: calls_of(step, group, None) };
                 step.broadcast(Command::Group { group, change });

@@ -323,7 +323,7 @@ impl Parts {
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
     /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
-        // No round would suspend a ringing call that is adopted now. This node might then refuse it,
+        // No round would write and pause a ringing call that is adopted now. This node might then refuse it,
         // while the next holder continues it from its record.
         let is_too_late = self.groups.is_closing() || self.drain.is_released();
         self.addresses.is_settled() && may_adopt(facts) && !is_too_late

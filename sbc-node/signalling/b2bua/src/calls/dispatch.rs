@@ -230,7 +230,7 @@ impl CallTable {
     /// A client transaction of a call ended without a final response.
     /// A request had no answer in time, or could not be sent for the reason in `error`.
     pub fn client_failed(&mut self, cx: &mut Cx<'_>, purpose: Purpose, error: Option<SendError>) {
-        if cx.env.node.gate.pauses(purpose, &cx.env.dialogs) {
+        if cx.env.node.gate.is_owner_paused(purpose, &cx.env.dialogs) {
             return cx.env.node.gate.defer(Deferred::FailedRequest(purpose, error));
         }
         let status = if error.is_some() { 503 } else { 408 };

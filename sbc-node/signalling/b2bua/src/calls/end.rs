@@ -52,10 +52,10 @@ impl Call {
         let headers =
             EndHeaders { reason: request.header(HeaderName::Reason), request: Some(request) };
         // The time for which a BYE has waited at the gate is not billed.
-        if let Some((came_at, answered_ms)) =
-            cx.env.node.gate.replayed_from.zip(self.facts.answered_ms())
+        if let Some((received_at, answered_ms)) =
+            cx.env.node.gate.replayed_message_received_at.zip(self.facts.answered_ms())
         {
-            self.facts.hung_up(cx.env.clock.unix_ms(came_at).max(answered_ms));
+            self.facts.hung_up(cx.env.clock.unix_ms(received_at).max(answered_ms));
         }
         self.end_with(cx, EndedBy::side(side), Some(side), headers);
         // A BYE that has to be sent again needs its headers.

@@ -45,7 +45,7 @@ pub(super) fn defer_message(cx: &mut Cx<'_>, flow: &Flow, message: &Message) {
     cx.env.node.gate.defer(Deferred::Message(Box::new(DeferredMessage {
         flow: *flow,
         message: message.clone(),
-        came_at: cx.now,
+        received_at: cx.now,
         is_passed_on: cx.env.node.is_sent_here,
         is_connected: flow.transport.is_reliable() && flow.conn.is_some(),
     })));
@@ -59,7 +59,7 @@ fn must_wait(cx: &Cx<'_>, flow: &Flow, message: &Message) -> bool {
         false => cx.env.txn.purpose(message),
     };
     if tag.and_then(|tag| cx.env.dialogs.key_of(tag)).is_some_and(|call| gate.is_paused(call))
-        || purpose.is_some_and(|purpose| gate.pauses(purpose, &cx.env.dialogs))
+        || purpose.is_some_and(|purpose| gate.is_owner_paused(purpose, &cx.env.dialogs))
     {
         return true;
     }
@@ -98,9 +98,9 @@ impl DeferredMessage {
             None | Some(Method::Ack | Method::Bye | Method::Cancel)
         );
         // Over a connection that still stands, a peer repeats nothing and waits on (RFC 3261 §17.1.2.2).
-        let is_impatient = begins_transaction && !self.is_connected;
-        let wait = if is_impatient { SENDER_WAITS } else { cx.env.txn.config().timers.f };
-        cx.now >= self.came_at + wait
+        let expires_early = begins_transaction && !self.is_connected;
+        let wait = if expires_early { SENDER_WAITS } else { cx.env.txn.config().timers.f };
+        cx.now >= self.received_at + wait
     }
 
     /// `None` if the message waits on, or is dropped.
@@ -112,7 +112,7 @@ impl DeferredMessage {
             cx.env.node.gate.defer(Deferred::Message(self));
             return None;
         }
-        cx.env.node.gate.replayed_from = Some(self.came_at);
+        cx.env.node.gate.replayed_message_received_at = Some(self.received_at);
         let (flow, data) = (self.flow, self.message.as_written().clone());
         let has_left = cx.group_state(&flow) == GroupState::Absent;
         Some(match self.is_passed_on {
@@ -128,7 +128,7 @@ impl DeferredMessage {
 impl CallTable {
     /// Returns an input, unless it is for a paused call. SIP messages pass [`holds_back`] instead.
     pub fn admit(&self, cx: &mut Cx<'_>, input: Input) -> Option<Input> {
-        if !self.addressee(cx, &input).is_some_and(|call| cx.env.node.gate.is_paused(call)) {
+        if !self.call_of_input(cx, &input).is_some_and(|call| cx.env.node.gate.is_paused(call)) {
             return Some(input);
         }
         match input {
@@ -144,7 +144,7 @@ impl CallTable {
     }
 
     /// The one call that an input is for. The handlers of the other inputs ask the gate for each call that they find.
-    fn addressee(&self, cx: &Cx<'_>, input: &Input) -> Option<CallKey> {
+    fn call_of_input(&self, cx: &Cx<'_>, input: &Input) -> Option<CallKey> {
         match input {
             Input::Resolved { id, .. }
             | Input::Located { id, .. }
@@ -170,7 +170,7 @@ impl CallTable {
 
     /// Takes an event of the backlog. Returns the input that the shard has to handle for it.
     pub fn replay(&mut self, cx: &mut Cx<'_>, event: Deferred) -> Option<Input> {
-        cx.env.node.gate.replayed_from = None;
+        cx.env.node.gate.replayed_message_received_at = None;
         match event {
             Deferred::Input(input) => return Some(input),
             Deferred::Message(message) => return message.into_input(cx),
@@ -230,7 +230,8 @@ impl CallTable {
     pub(super) fn pause(&self, cx: &mut Cx<'_>, is_lost: impl Fn(u32) -> bool) {
         for call in self.iter() {
             let group = group_of(call);
-            // No other node knows such a call, and its caller must not wait for the end of an outage.
+            // An unanswered call that came to this node's own address and was never replicated keeps running. No
+            // other node can take it over, and its caller needs a final response even during an outage.
             let is_local = call.a.group == 0
                 && call.setup().is_some()
                 && call.facts.written() == Written::Never;

@@ -62,7 +62,7 @@ impl CallTable {
             match next_step(cx, call, round) {
                 Step::Stay => break,
                 Step::Wait => return false,
-                Step::Suspend => {
+                Step::Pause => {
                     if self.with(cx, key, write_ringing) == Some(true) {
                         cx.env.node.gate.pause(key);
                     }

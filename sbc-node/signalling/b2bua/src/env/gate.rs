@@ -37,7 +37,7 @@ pub enum Deferred {
 pub struct DeferredMessage {
     pub(crate) flow: Flow,
     pub(crate) message: Message,
-    pub(crate) came_at: Instant,
+    pub(crate) received_at: Instant,
     /// Another node has received it.
     pub(crate) is_passed_on: bool,
     /// It came by a connection that has not ended.
@@ -52,12 +52,13 @@ pub struct Gate {
     messages: usize,
     /// The calls of other nodes that have come before their addresses. The dialogs table bounds them.
     pub(crate) adoptions: BTreeMap<CallId, (Box<ReplicatedCall>, AdoptMode)>,
-    /// Something may have ended the wait of the backlog.
+    /// A replay of the backlog was requested.
     is_opening: bool,
-    /// From the opening until the end of the replay, the deadlines of all calls wait. The backlog may meet them.
+    /// From that request until the end of the replay, no timeout of a call fires, because the ACK or response that
+    /// it waits for may be in the backlog.
     pub(crate) holds_deadlines: bool,
     /// The time of arrival of the SIP message that is being replayed.
-    pub(crate) replayed_from: Option<Instant>,
+    pub(crate) replayed_message_received_at: Option<Instant>,
 }
 
 impl Gate {
@@ -72,7 +73,7 @@ impl Gate {
     }
 
     /// Whether a transaction belongs to a paused call.
-    pub(crate) fn pauses(&self, purpose: Purpose, dialogs: &DialogTable) -> bool {
+    pub(crate) fn is_owner_paused(&self, purpose: Purpose, dialogs: &DialogTable) -> bool {
         let call = match purpose {
             Purpose::Invite { call, .. }
             | Purpose::Signing(call, _)
@@ -109,7 +110,7 @@ impl Gate {
         }
     }
 
-    /// Has the backlog and the timers offered again, at the end of the current input.
+    /// Requests a replay of the backlog, and then of the due timers, at the end of the current input.
     pub(crate) fn open(&mut self) {
         self.is_opening = true;
         self.holds_deadlines = true;
@@ -162,7 +163,7 @@ impl Env {
     #[inline]
     pub fn run_transaction_timers(&mut self, now: Instant) {
         let Env { txn, node, dialogs, .. } = self;
-        txn.handle_tick_unless(now, |purpose| node.gate.pauses(purpose, dialogs));
+        txn.handle_tick_unless(now, |purpose| node.gate.is_owner_paused(purpose, dialogs));
     }
 
     /// The next due timer that belongs to no paused call.
@@ -178,7 +179,7 @@ impl Env {
     /// Ends a replay, and lets the timers fire that were due while their calls were paused.
     pub fn release_timers(&mut self) {
         self.node.gate.holds_deadlines = false;
-        self.node.gate.replayed_from = None;
+        self.node.gate.replayed_message_received_at = None;
         self.timers.release_held();
         self.txn.release_timers();
     }

@@ -183,8 +183,8 @@ pub trait CallService: Send {
     /// The commands of [`CallService::after_event`] were carried out. Not called if there were none.
     fn after_commands(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {}
 
-    /// The node has its majority back, so the service's component acts again, while a call is still paused. The
-    /// outage may have changed the billing of that call.
+    /// Called for each answered call that is still paused when the node regains its majority after an outage. The
+    /// outage may have stopped the call's billing, which prepaid charging must learn before it reports again.
     fn after_outage(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {}
 
     /// A call of another node continues here. Its first event follows.

@@ -33,7 +33,7 @@ pub(crate) enum Step {
     /// An exchange is under way that no record can describe.
     Wait,
     /// Write the ringing call, and pause it.
-    Suspend,
+    Pause,
     /// Cancel this attempt, which cannot move. Others can.
     Cancel(u16),
     /// Cut the announcement short and send the refusal that follows it.
@@ -136,9 +136,9 @@ fn setup_step(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup, round: HandOverRou
     if sent == 0 {
         wait_or(round, Step::End)
     } else if sent < attempts().count() || !call.exchanges.is_empty() {
-        wait_or(round, Step::Suspend)
+        wait_or(round, Step::Pause)
     } else {
-        Step::Suspend
+        Step::Pause
     }
 }
 
