@@ -44,9 +44,8 @@ m=audio 0 RTP/AVP 8
   <recv request="INVITE" optional="true"/>
   <recv request="INVITE" optional="true"/>
   <recv request="ACK" crlf="true"/>
-  <!-- A 200 that was sent again is ACKed again. -->
-  <recv request="ACK" optional="true"/>
-  <recv request="ACK" optional="true"/>
+  <!-- A 200 that was sent again is ACKed again, at any later step. -->
+  <recv request="ACK" optional="global" advance_state="false"/>
   <recv request="BYE"/>
   <send>
     <![CDATA[
@@ -61,9 +60,4 @@ Content-Length: 0
 
 ]]>
   </send>
-  <!-- The ACK of a repeated 200 may follow the BYE. -->
-  <label id="ended"/>
-  <recv request="ACK" timeout="200" ontimeout="over" next="ended"/>
-  <label id="over"/>
-  <nop/>
 </scenario>

@@ -56,9 +56,8 @@ a=ptime:20
   <recv request="INVITE" optional="true"/>
   <recv request="INVITE" optional="true"/>
   <recv request="ACK" crlf="true"/>
-  <!-- A 200 that was sent again is ACKed again. -->
-  <recv request="ACK" optional="true"/>
-  <recv request="ACK" optional="true"/>
+  <!-- A 200 that was sent again is ACKed again, at any later step. -->
+  <recv request="ACK" optional="global" advance_state="false"/>
   <!-- The survivor's re-INVITE: from here on everything goes to it. -->
   <recv request="INVITE" rrs="true">
     <action>
@@ -98,9 +97,8 @@ a=sendrecv
   <recv request="INVITE" optional="true"/>
   <recv request="INVITE" optional="true"/>
   <recv request="ACK"/>
-  <!-- A 200 that was sent again is ACKed again. -->
-  <recv request="ACK" optional="true"/>
-  <recv request="ACK" optional="true"/>
+  <!-- A 200 that was sent again is ACKed again, at any later step. -->
+  <recv request="ACK" optional="global" advance_state="false"/>
   <recv request="BYE"/>
   <send>
     <![CDATA[
@@ -115,9 +113,4 @@ Content-Length: 0
 
 ]]>
   </send>
-  <!-- The BYE may overtake the ACK for a 200 that was sent again. -->
-  <label id="late"/>
-  <recv request="ACK" timeout="200" ontimeout="end" next="late"/>
-  <label id="end"/>
-  <nop/>
 </scenario>
