@@ -4,6 +4,7 @@
 //! It speaks UDP, handles one call at a time and repeats nothing, as the
 //! namespaces lose no packets.
 
+use std::cell::Cell;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,8 @@ pub struct Agent {
     version: u32,
     /// The last INVITE that it has answered, whose retransmissions may still wait in the socket.
     picked_up: String,
+    /// Whether the ACK of that INVITE has yet to come.
+    awaits_ack: Cell<bool>,
     patience: Duration,
 }
 
@@ -69,6 +72,7 @@ impl Agent {
             dialog: Dialog::default(),
             version: 0,
             picked_up: String::new(),
+            awaits_ack: Cell::new(false),
             patience: PATIENCE,
         }
     }
@@ -105,10 +109,24 @@ impl Agent {
         self.sip.send(self.peer, &head.sdp(body));
     }
 
+    /// Notes an ACK among the messages that `fits` examines, because waiting for one message drops all others.
+    fn noting_ack(&self, fits: impl Fn(&str) -> bool) -> impl Fn(&str) -> bool {
+        move |message| {
+            if self.awaits_ack.get() && cseq(message) == (cseq(&self.picked_up).0, "ACK") {
+                self.awaits_ack.set(false);
+            }
+            fits(message)
+        }
+    }
+
+    fn wait(&self, what: &str, limit: Duration, fits: impl Fn(&str) -> bool) -> Received {
+        self.sip.wait(what, limit, self.noting_ack(fits))
+    }
+
     /// Waits for a response to its last request whose start line `fits`.
     fn response(&self, method: &str, fits: impl Fn(&str) -> bool) -> String {
         let fits = |message: &str| fits(message) && cseq(message) == (self.dialog.seq, method);
-        self.sip.wait(&format!("the response to {method}"), self.patience, fits).0
+        self.wait(&format!("the response to {method}"), self.patience, fits).0
     }
 
     /// Registers the phone's name at a domain.
@@ -142,7 +160,7 @@ impl Agent {
         let mut what = format!("a NOTIFY with {wanted:?}");
         loop {
             let left = end.saturating_duration_since(Instant::now());
-            let notify = self.sip.wait(&what, left, |message| message.starts_with("NOTIFY "));
+            let notify = self.wait(&what, left, |message| message.starts_with("NOTIFY "));
             self.respond(&notify, "200 OK", "");
             if wanted.iter().all(|part| notify.0.contains(part)) {
                 return notify.0;
@@ -153,7 +171,7 @@ impl Agent {
 
     fn next_invite(&self) -> Received {
         let is_new = |message: &str| message.starts_with("INVITE ") && message != self.picked_up;
-        self.sip.wait("an INVITE", self.patience, is_new)
+        self.wait("an INVITE", self.patience, is_new)
     }
 
     /// Answers the next INVITE with 180. Returns it and its source, for [`Agent::pick_up`].
@@ -175,11 +193,16 @@ impl Agent {
         let to = format!("sip:{number}@{}", self.peer);
         let first = Dialog::new(&call_id, &self.contact(), &self.tag(), &to);
         self.dialog = Dialog { seq: self.dialog.seq, ..first };
+        self.awaits_ack.set(false);
         self.request("INVITE", offer);
     }
 
-    /// Sends a new offer within the call.
+    /// Sends a new offer within the call. It first waits for the ACK of an INVITE that it has answered: until
+    /// then the SBC may refuse the offer with 491 (RFC 3261 §14.1).
     pub fn reinvite(&mut self, media: SocketAddr, direction: Direction) {
+        if self.awaits_ack.get() {
+            self.wait("an ACK", self.patience, |_| !self.awaits_ack.get());
+        }
         let body = self.sdp(media, direction);
         self.request("INVITE", &body);
     }
@@ -219,6 +242,7 @@ impl Agent {
         let body = self.sdp(media, direction);
         self.respond(&invite, "200 OK", &body);
         self.picked_up = invite.0;
+        self.awaits_ack.set(true);
         media_of(&self.picked_up)
     }
 
@@ -236,7 +260,8 @@ impl Agent {
     /// Like [`Agent::answer`], for a re-INVITE that may not come. Drops all other messages.
     pub fn answer_refresh(&mut self, media: SocketAddr, within: Duration) {
         let is_new = |message: &str| message.starts_with("INVITE ") && message != self.picked_up;
-        if let Some(invite) = self.sip.find(within, is_new) {
+        let invite = self.sip.find(within, self.noting_ack(is_new));
+        if let Some(invite) = invite {
             self.pick_up(invite, media, Direction::Both);
         }
     }
