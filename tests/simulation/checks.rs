@@ -358,8 +358,12 @@ fn check_cdrs(
     }
     // The SBC may learn of the answer and of the end at any time between a message and its response.
     let skipped = darkness.map_or(Duration::ZERO, |it| it.skipped_within(answered, hang_up.at));
-    // A call whose BYE has fallen into an outage ends at the last entry of the cluster's clock before it.
-    let seen = match billed.iter().any(|cdr| cdr["silent_after_outage"] == true) {
+    // If no node has seen the BYE, the call ends at its last sign of life in the log.
+    let is_unseen = |cdr: &&Value| {
+        cdr["silent_after_outage"] == true
+            || (cdr["cause"] == "peer-gone" && cdr["takeovers"][0].is_string())
+    };
+    let seen = match billed.iter().any(is_unseen) {
         true => ailments.last_served(hang_up.at).saturating_sub(CLOCK_EVERY),
         false => hang_up.at,
     };

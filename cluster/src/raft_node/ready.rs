@@ -296,7 +296,7 @@ impl RaftNode {
                 self.applied = entry.index;
                 self.history.note_term(entry.index, entry.term);
                 match entry.get_entry_type() {
-                    EntryType::EntryNormal if entry.data.is_empty() => {}
+                    EntryType::EntryNormal if entry.data.is_empty() => tables.note_election(),
                     EntryType::EntryNormal => {
                         let clock_ms = tables.clock_ms();
                         results.extend(tables.apply(entry.index, entry.data.clone())?);

@@ -26,11 +26,11 @@ use sbc_proto::cluster::v1::command::Op;
 
 use super::missed_time::FormerRows;
 use super::{RaftNode, Time};
-use crate::state::{GAP_MIN_MS, SAME_WITHIN_MS, offset_of};
+use crate::state::{CLOCK_EVERY_MS, GAP_MIN_MS, SAME_WITHIN_MS, offset_of};
 use crate::time_of_day::Origins;
 use crate::types::NodeId;
 
-const CLOCK_EVERY: Duration = Duration::from_secs(1);
+const CLOCK_EVERY: Duration = Duration::from_millis(CLOCK_EVERY_MS);
 /// The time within which an entry of the clock follows the report of a wall clock that has stepped.
 const STEP_WITHIN: Duration = Duration::from_millis(100);
 const STEP_MIN_MS: u64 = 500;

@@ -58,8 +58,8 @@ pub(crate) use entry::{
     Applied, Origin, SessionPosition, UnsupportedVersion, format_of_entry, may_change_owners,
 };
 pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
+pub(crate) use outages::{CLOCK_EVERY_MS, GAP_MIN_MS, SAME_WITHIN_MS, offset_of};
 pub use outages::{Correction, Outages};
-pub(crate) use outages::{GAP_MIN_MS, SAME_WITHIN_MS, offset_of};
 pub(crate) use record::node_id;
 pub use record::{
     Address, Ban, BanKey, Binding, BindingKey, Dialog, Item, ItemKey, Next, Node, NodeState,

@@ -3,11 +3,17 @@
 //! Each node derives them from the log, so they need no command and no format version. A snapshot from
 //! a member of an earlier release lacks them.
 
+use std::ops::Range;
+
 use sbc_proto::cluster::v1 as pb;
 
-use super::tables::Tables;
+use super::tables::{Rows, Tables};
 use crate::types::NodeId;
 
+/// The time between two entries of the clock.
+pub(crate) const CLOCK_EVERY_MS: u64 = 1_000;
+/// The time that the entry about a failed node may take to its commit.
+const LATE_MS: u64 = 250;
 /// A shorter gap is an ordinary election.
 pub(crate) const GAP_MIN_MS: u64 = 3_000;
 const OUTAGES_MAX: usize = 16;
@@ -22,6 +28,8 @@ pub struct Outages {
     /// Oldest first.
     past: Vec<pb::Outage>,
     last_entry_ms: u64,
+    /// From the last entry of the clock before it to the first one after it.
+    last_election: Range<u64>,
 }
 
 /// An outage has turned out longer than the cluster's clock has counted it.
@@ -58,6 +66,16 @@ impl Outages {
         since_ms
     }
 
+    /// The time until which a failed node counts as having served, if the leader has missed it since `silent_ms`.
+    ///
+    /// A new leader that has never heard the node counts from its election at the latest, however long ago the
+    /// node has failed. The last entry of the clock before that election applies then.
+    pub fn last_served(&self, silent_ms: u64) -> u64 {
+        let Range { start, end } = self.last_election;
+        let was_never_heard = start != 0 && silent_ms < end.saturating_add(LATE_MS);
+        if was_never_heard { start.min(silent_ms) } else { silent_ms }
+    }
+
     /// Oldest first.
     pub fn corrections(&self) -> impl Iterator<Item = Correction> {
         self.past.iter().filter(|outage| outage.missed_ms > 0).map(|outage| Correction {
@@ -83,7 +101,12 @@ fn is_same(a_ms: i64, b_ms: i64) -> bool {
 
 impl Tables {
     pub fn outages(&self) -> Outages {
-        Outages { past: self.rows.outages.clone(), last_entry_ms: self.rows.clock_ms }
+        let Rows { outages, clock_ms, last_election, .. } = &self.rows;
+        Outages {
+            past: outages.clone(),
+            last_entry_ms: *clock_ms,
+            last_election: last_election.clone(),
+        }
     }
 
     /// Whether an entry of the clock with this time would end an outage.
@@ -95,9 +118,18 @@ impl Tables {
         self.rows.outages.iter().find(|outage| outage.to_ms == to_ms)
     }
 
+    /// Must be called with the first entry of each leader.
+    pub(crate) fn note_election(&mut self) {
+        let Range { start, end } = self.rows.last_election;
+        // A leader that was replaced at once has had no time to miss a node.
+        let is_in_a_row = self.rows.clock_ms < end.saturating_add(CLOCK_EVERY_MS) && start != 0;
+        self.rows.last_election = if is_in_a_row { start } else { self.rows.clock_ms }..u64::MAX;
+    }
+
     /// Must be called with an entry of the clock before the tables take its values.
     pub(super) fn note_outages(&mut self, entry: &pb::Clock) {
         let (from_ms, to_ms) = (self.rows.clock_ms, entry.now_ms);
+        self.rows.last_election.end = self.rows.last_election.end.min(to_ms);
         if is_gap(from_ms, to_ms) {
             let doubt = entry.wall_clocks.as_ref().and_then(|clocks| self.doubt(clocks));
             let outages = &mut self.rows.outages;
@@ -188,6 +220,28 @@ mod tests {
         let periods = [(5_000, 9_000), (HOUR_MS, HOUR_MS + 70_000)];
         assert_eq!(since(&periods, 6_000, HOUR_MS + 70_000), None);
         assert_eq!(since(&periods[..], HOUR_MS + 1, HOUR_MS + 2_000), None, "written since");
+    }
+
+    #[test]
+    fn a_node_that_a_new_leader_has_never_heard_has_served_until_the_last_entry_before_it() {
+        let served = |terms: &[(u64, u64)], silent_ms| {
+            let mut tables = Tables::new(b"test");
+            for (from_ms, to_ms) in terms {
+                tables.note_election();
+                for now_ms in (*from_ms..=*to_ms).step_by(1_000) {
+                    tables.note_outages(&pb::Clock { now_ms, wall_clocks: None });
+                    tables.rows.clock_ms = now_ms;
+                }
+            }
+            tables.outages().last_served(silent_ms)
+        };
+        let one = [(5_000, 9_000), (10_100, 14_100)];
+        assert_eq!([8_700, 10_120, 11_400].map(|ms| served(&one, ms)), [8_700, 9_000, 11_400]);
+        let in_a_row = [(5_000, 9_000), (11_000, 11_000), (13_000, 14_000)];
+        assert_eq!(served(&in_a_row, 13_000), 9_000);
+        let apart = [(5_000, 9_000), (11_000, 13_000), (15_000, 16_000)];
+        assert_eq!(served(&apart, 15_000), 13_000);
+        assert_eq!(served(&[(5_000, 9_000)], 5_100), 5_100, "the first leader");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! indexes always agree with them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use sbc_proto::cluster::v1 as pb;
@@ -60,6 +61,8 @@ pub(super) struct Rows {
     pub(super) wall_clocks: Option<pb::WallClocks>,
     /// The last gaps in the clock, oldest first. The digest leaves them out for the same reason.
     pub(super) outages: Vec<pb::Outage>,
+    /// The last election, by the clock. Neither the digest nor a snapshot has it.
+    pub(super) last_election: Range<u64>,
     pub(super) next_node: u64,
     /// The next chunk to be checked for expired bindings, bans and items.
     pub(super) sweep: u32,
@@ -87,6 +90,7 @@ impl Tables {
                 clock_ms: 0,
                 wall_clocks: None,
                 outages: Vec::new(),
+                last_election: 0..0,
                 next_node: 1,
                 sweep: 0,
                 cluster_id: cluster_id.into(),

@@ -276,7 +276,6 @@ pub fn connect(
         handle: handle.clone(),
         name: &node.config.node.name,
         data: &config.data,
-        handover: config.timing.handover,
         delivery: Arc::clone(&delivery),
         sink: node.get()?,
         searches: search,

@@ -480,7 +480,6 @@ mod tests {
             handle: handle.clone(),
             name: "n1",
             data,
-            handover: Duration::ZERO,
             delivery: Arc::clone(&delivery),
             sink: cdrs.sink(),
             searches: mpsc::channel(1).0,

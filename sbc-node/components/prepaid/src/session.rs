@@ -271,7 +271,7 @@ impl Session {
     }
 
     /// The part of the talk time that may be reported while the call goes on. An unheard call may have ended
-    /// some seconds before `unheard_since_ms`, if an election has delayed its takeover.
+    /// before `unheard_since_ms`, if it has had another takeover shortly before.
     fn heard_ms(&self, now_ms: u64) -> u64 {
         if self.holds_reports() { 0 } else { self.talked_ms(now_ms) }
     }

@@ -43,10 +43,14 @@ impl Outage {
         // Another living node serves its calls until it hands them over.
         let is_alive =
             matches!(state, Some(NodeState::Up | NodeState::Draining | NodeState::Drained));
-        let silent_ms = if is_alive && from != step.id { 0 } else { self.detection_ms };
+        let unserved_ms = match now_ms {
+            _ if is_alive && from != step.id => 0,
+            Some(now_ms) => now_ms - outages.last_served(now_ms.saturating_sub(self.detection_ms)),
+            None => self.detection_ms,
+        };
         let death = self.death.filter(|(node, _)| *node == from);
         let died_ms = death.map_or(0, |(_, at)| in_clock(at, offset_ms));
-        self.began = Some((died_ms.max(unix_ms.saturating_sub(silent_ms)), offset_ms));
+        self.began = Some((died_ms.max(unix_ms.saturating_sub(unserved_ms)), offset_ms));
     }
 
     /// Like [`OutageProgress::unserved_since`], for a call that has its turn now.

@@ -130,8 +130,6 @@ pub struct Parts<'a> {
     pub name: &'a str,
     /// The cluster's data directory.
     pub data: &'a Path,
-    /// The time for which a node is silent before its calls are taken over.
-    pub handover: Duration,
     pub delivery: Arc<Delivery>,
     pub sink: CdrSink,
     /// If it is closed, no search finds anything.
@@ -146,7 +144,6 @@ pub struct EndedCalls {
     calls: CallSet,
     /// Calls that ended without a lease, until their CDRs are complete. The lease may be back by then.
     without_lease: CallSet,
-    handover_ms: u64,
     pub stats: Arc<EndStats>,
 }
 
@@ -206,7 +203,7 @@ impl EndedCalls {
     }
 
     /// Has the CDR of a call written once in the whole cluster.
-    pub fn ended(&self, mut cdr: Box<Cdr>, sink: &CdrSink) {
+    pub fn ended(&self, cdr: Box<Cdr>, sink: &CdrSink) {
         if cdr.written == Written::Never {
             return sink.push(&cdr);
         }
@@ -219,7 +216,6 @@ impl EndedCalls {
         if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > proposed_ms {
             return self.write_at_once(&cdr, sink);
         }
-        cdr.ended_ms = true_end_ms(&cdr, self.handover_ms);
         let is_stuck = sink.stats.failing.load(Ordering::Relaxed)
             && sink.stats.queued.load(Ordering::Relaxed) >= UNWRITTEN_MAX;
         if is_stuck && had_lease && has_lease {
@@ -271,25 +267,6 @@ impl EndedCalls {
             )
         })
     }
-}
-
-/// A call that a peer disowns right after the takeover has ended at some time in the hand-over delay, and is
-/// billed until its middle.
-fn true_end_ms(cdr: &Cdr, handover_ms: u64) -> u64 {
-    // The core has ended such a call at the outage.
-    if cdr.billing.silent_since_ms.is_some() {
-        return cdr.ended_ms;
-    }
-    // A node that completes another one's hang-up takes the call over after its end.
-    let taken_ms = cdr.billing.takeovers.iter().rfind(|at_ms| **at_ms <= cdr.ended_ms);
-    let (Some(&taken_ms), Some(answered_ms)) = (taken_ms, cdr.answered_ms) else {
-        return cdr.ended_ms;
-    };
-    let is_disowned = cdr.ended_by == EndedBy::Sbc(EndCause::PeerGone);
-    if !is_disowned || cdr.ended_ms - taken_ms > handover_ms / 2 {
-        return cdr.ended_ms;
-    }
-    cdr.ended_ms.saturating_sub(handover_ms / 2).max(answered_ms)
 }
 
 /// Without a lease, the BYEs of this node may not have reached the peers.
@@ -381,7 +358,7 @@ impl Settler {
     /// # Errors
     /// If the file of that run cannot be read.
     pub fn new(parts: Parts<'_>) -> io::Result<(EndedCalls, Settler)> {
-        let Parts { handle, name, data, handover, delivery, sink, searches } = parts;
+        let Parts { handle, name, data, delivery, sink, searches } = parts;
         let (notes, left) = notes::open(data)?;
         if !left.is_empty() {
             tracing::warn!(calls = left.len(), "CDRs of an earlier run wait for the cluster");
@@ -397,7 +374,6 @@ impl Settler {
             jobs: sender,
             calls: CallSet::default(),
             without_lease: CallSet::default(),
-            handover_ms: millis(handover),
             stats: Arc::new(stats),
         };
         delivery.skip_ended(Arc::clone(&ended.calls));

@@ -338,20 +338,6 @@ fn without_a_lease_only_a_peer_ends_a_call_for_all_nodes() {
 }
 
 #[test]
-fn a_call_that_was_over_before_its_takeover_is_not_billed_until_the_next_node_notices() {
-    for (cause, ended_ms, billed_ms) in [
-        (EndCause::PeerGone, 10_040, 9_400),
-        (EndCause::PeerGone, 12_000, 12_000),
-        (EndCause::Operator, 10_040, 10_040),
-    ] {
-        let ended_by = EndedBy::Sbc(cause);
-        let mut cdr = Cdr { answered_ms: Some(0), ended_ms, ended_by, ..*crate::tests::cdr(1) };
-        cdr.billing.takeovers.push(10_000);
-        assert_eq!(true_end_ms(&cdr, 1_280), billed_ms, "{cause:?} at {ended_ms}");
-    }
-}
-
-#[test]
 fn a_call_whose_commit_is_unknown_has_one_cdr_whether_or_not_another_node_ended_it() {
     for (owner, wanted) in [(None, "n0"), (Some(1), "n1")] {
         let mut world = World::new();

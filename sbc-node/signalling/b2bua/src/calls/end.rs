@@ -106,7 +106,7 @@ impl Call {
         headers: EndHeaders<'_>,
     ) {
         self.listen(cx);
-        if by == EndedBy::Sbc(EndCause::MediaTimeout) {
+        if matches!(by, EndedBy::Sbc(EndCause::MediaTimeout | EndCause::PeerGone)) {
             self.bill_until_last_served(cx);
         }
         self.facts.ending(headers.reason);

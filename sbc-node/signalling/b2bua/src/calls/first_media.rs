@@ -1,8 +1,9 @@
 //! A call that has no media after a takeover: its BYE may have reached only the former node. A call whose first
 //! commit was open at a loss of the majority is treated alike, because another node may have had it since.
 //!
-//! Until media comes, prepaid time is not reported. If the media timeout comes first, the call is billed until
-//! the former node last served it. A call without a media timeout waits only for a repetition of that BYE.
+//! Until media comes, prepaid time is not reported. If the media timeout comes first, or a peer disowns the
+//! call, it is billed until the former node last served it. A call without a media timeout waits only for a
+//! repetition of that BYE.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl Call {
         }
     }
 
-    /// Must be called when the media timeout ends the call. If the call has had no media on this node, it is
+    /// Must be called when the SBC finds the call dead. If the call has had no media on this node, it is
     /// billed until its former node last served it.
     pub(super) fn bill_until_last_served(&mut self, cx: &mut Cx<'_>) {
         self.look_for_media(cx);

@@ -324,6 +324,22 @@ fn a_call_without_media_after_a_takeover_is_billed_and_charged_until_it_was_last
 }
 
 #[test]
+fn a_call_that_a_peer_disowns_after_a_takeover_is_billed_until_it_was_last_served_or_heard() {
+    for (senders, billed_s) in [(&[][..], 4), (&[Side::A], 8)] {
+        let mut first = World::new();
+        let call = set_up(&mut first, "", "");
+        let mut w = taken_from(&first);
+        send_media(&mut w, senders);
+        w.ms(3_000);
+        a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+        let invite = w.expect(Who::B, "INVITE");
+        w.answer(Who::B, &invite, 481, "", "");
+        assert_eq!(billed(&w), (billed_s, false));
+        assert_eq!(charged(&mut w).last().unwrap().1, Some(w.cdrs[0].ended_ms));
+    }
+}
+
+#[test]
 fn media_of_either_side_shows_that_a_call_has_outlasted_its_takeover() {
     for side in Side::BOTH {
         let mut w = after_takeover();
