@@ -130,7 +130,8 @@ impl OutageProgress {
             in_clock((time_ms, offset_ms.or(own_offset_ms)), call.clock_offset_ms.or(own_offset_ms))
         };
         let now_ms = in_record(now);
-        let failed_ms = failed.map(in_record);
+        // A write is a sign of life too.
+        let failed_ms = failed.map(|at| in_record(at).max(written_ms(call).min(now_ms)));
         match (since_ms, failed_ms) {
             (Some(since_ms), _) => note_cluster_outage(call, since_ms, now_ms),
             (None, Some(failed_ms)) => note_gap(call, failed_ms, now_ms),
@@ -211,6 +212,17 @@ mod tests {
             let progress = OutageProgress { came_ms, corrected_at_ms: 0 };
             progress.note_in(&mut call, &log.tables().outages(), (now_ms + 40, Some(40)), None);
             assert_eq!((call.billing.silent_since_ms, call.served_ms), (since_ms, since_ms));
+        }
+    }
+
+    #[test]
+    fn a_call_was_served_at_least_until_its_last_write() {
+        for (written_ms, served_ms) in [(8_000, 9_000), (9_600, 9_600)] {
+            let written_ms = Some(written_ms);
+            let mut call = ReplicatedCall { written_ms, clock_offset_ms: Some(0), ..some_call() };
+            let (now, failed) = ((11_000, Some(0)), (9_000, Some(0)));
+            OutageProgress::default().note_in(&mut call, &Outages::default(), now, Some(failed));
+            assert_eq!(call.served_ms, Some(served_ms));
         }
     }
 }

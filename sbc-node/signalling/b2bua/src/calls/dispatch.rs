@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::call::Call;
-use super::gate::{defer_message, may_be_taken_over};
+use super::gate::defer_message;
 use super::{CallTable, bye};
 use crate::call::{
     CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, Leg, PendingRequest, Phase, Recipient,
@@ -440,7 +440,7 @@ impl CallTable {
             }
             Command::HangupAll => {
                 // The backlog comes first, because it may have a peer's BYE.
-                if self.resume(cx, |call, cx| !may_be_taken_over(call.facts, cx)) {
+                if self.resume_to_stop(cx) {
                     let again = Input::Command(Command::HangupAll);
                     return cx.env.node.gate.defer(Deferred::Input(again));
                 }

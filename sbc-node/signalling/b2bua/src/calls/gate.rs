@@ -63,6 +63,9 @@ fn must_wait(cx: &Cx<'_>, flow: &Flow, message: &Message) -> bool {
     {
         return true;
     }
+    if gate.is_stopping && tag.is_some_and(|tag| cx.env.dialogs.key_of(tag).is_some()) {
+        return false;
+    }
     // The message may be for a call that has just left, or that is about to come.
     let is_in_call = tag.is_some() || message.method() == Some(&Method::Cancel);
     // The caller may repeat the INVITE of a call that the process before this one has written.
@@ -252,12 +255,16 @@ impl CallTable {
         });
     }
 
+    /// Resumes the calls that a stopping node must end itself. Returns whether there were any.
+    pub(super) fn resume_to_stop(&mut self, cx: &mut Cx<'_>) -> bool {
+        let is_due = |call: CallView<'_>, cx: &Cx<'_>| !may_be_taken_over(call.facts, cx);
+        cx.env.node.gate.is_stopping = true;
+        self.note_open_outage(cx, is_due);
+        self.resume(cx, is_due)
+    }
+
     /// Returns whether any call was resumed.
-    pub(super) fn resume(
-        &mut self,
-        cx: &mut Cx<'_>,
-        is_due: impl Fn(CallView<'_>, &Cx<'_>) -> bool,
-    ) -> bool {
+    fn resume(&mut self, cx: &mut Cx<'_>, is_due: impl Fn(CallView<'_>, &Cx<'_>) -> bool) -> bool {
         cx.env.node.gate.open();
         let keys = self.keys_where(|call| cx.env.node.gate.is_paused(call.key) && is_due(call, cx));
         // The two calls of a transfer act on each other, so all are resumed first.

@@ -17,6 +17,7 @@ use crate::net::{Flow, INTERNAL};
 use crate::routing::TrunkConfig;
 use crate::service::{self, ServedCall};
 use crate::sip::{Message, Method};
+use crate::view::CallView;
 
 /// The first pause between two looks at the relay's counters. It doubles until [`MEDIA_WITHIN`].
 const CHECK_AFTER: Duration = Duration::from_millis(250);
@@ -47,6 +48,24 @@ impl CallTable {
                 call.note_outage(cx, lost_at, lasted > OUTAGE_MIN);
                 let call = ServedCall(call.view());
                 service::each_of_calls(cx, |service, cx| service.after_outage(cx, call));
+            }
+        }
+    }
+
+    /// Must be called before paused calls end while the node still lacks its majority.
+    pub(super) fn note_open_outage(
+        &mut self,
+        cx: &mut Cx<'_>,
+        ends: impl Fn(CallView<'_>, &Cx<'_>) -> bool,
+    ) {
+        let Some(lost_at) = cx.env.node.groups.majority_lost_at else { return };
+        let lasted = cx.now.saturating_duration_since(lost_at);
+        let is_silent = |call: CallView<'_>| {
+            lasted > OUTAGE_MIN && call.phase.up().is_some() && cx.env.node.gate.is_paused(call.key)
+        };
+        for key in self.keys_where(|call| is_silent(call) && ends(call, cx)) {
+            if let Some(call) = self.slots.get_mut(key.index as usize) {
+                call.fall_silent(cx, lasted);
             }
         }
     }

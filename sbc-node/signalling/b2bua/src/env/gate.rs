@@ -57,6 +57,8 @@ pub struct Gate {
     /// From that request until the end of the replay, no timeout of a call fires, because the ACK or response that
     /// it waits for may be in the backlog.
     pub(crate) holds_deadlines: bool,
+    /// The node hangs up its calls to stop, so their messages cannot wait for an address any more.
+    pub(crate) is_stopping: bool,
     /// The time of arrival of the SIP message that is being replayed.
     pub(crate) replayed_message_received_at: Option<Instant>,
 }

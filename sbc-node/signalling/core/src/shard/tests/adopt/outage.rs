@@ -1,11 +1,11 @@
 //! After an outage of the cluster, a call is billed only if it shows that it is still up.
 
 use super::in_flight::{
-    a_says, call_with, end_commit, hold_answer, hold_offer, settings, transfer,
+    FLOATING, a_says, call_with, end_commit, hold_answer, hold_offer, settings, transfer,
 };
 use super::*;
 use crate::contract::{
-    CallEnd, Command, ComponentCommand, GroupChange, MissedTime, ShardCore, WallClock,
+    CallEnd, Command, ComponentCommand, EndedBy, GroupChange, MissedTime, ShardCore, WallClock,
 };
 use crate::media::MediaId;
 
@@ -288,6 +288,33 @@ fn a_call_whose_commit_was_open_at_the_loss_of_the_majority_must_show_media_afte
         time_out(&mut w);
         assert_eq!(billed(&w), (billed_s, false));
     }
+}
+
+#[test]
+fn a_node_that_stops_without_its_majority_bills_an_uncommitted_call_until_it_lost_that() {
+    let mut w = settings(1).begin();
+    w.hold_stores = true;
+    let invite = w.a_calls(&sdp(SDP_A));
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    end_commit(&mut w, false);
+    w.a_confirms();
+    w.ms(4_000);
+    w.input(Input::Command(Command::MajorityLost(w.now)));
+    w.input(Input::Command(Command::Group { group: FLOATING, change: GroupChange::Lost }));
+    w.ms(600_000);
+    w.input(Input::Command(Command::HangupAll));
+    assert_eq!(billed(&w), (4, true));
+}
+
+#[test]
+fn a_bye_that_waits_for_an_address_ends_the_billing_of_a_node_that_stops() {
+    let (mut w, call) = call_with(settings(1));
+    w.ms(4_000);
+    w.input(Input::Command(Command::Group { group: FLOATING, change: GroupChange::Lost }));
+    a_says(&mut w, &call, "BYE", 102, "");
+    w.ms(10_000);
+    w.input(Input::Command(Command::HangupAll));
+    assert_eq!((billed(&w), w.cdrs[0].ended_by), ((4, false), EndedBy::Caller));
 }
 
 /// A call whose node was last seen 4 s after the answer, and 1 s before the takeover.
