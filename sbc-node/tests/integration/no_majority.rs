@@ -68,7 +68,9 @@ fn a_node_that_stays_without_a_majority_answers_calls_at_once_and_does_not_leave
     caller.call(&callee, first.inside);
     let calls = first.ctl("calls list");
     let hangup = format!("calls hangup {}", calls["calls"][0]["id"].as_str().unwrap());
-    assert_eq!(first.ctl_text(&hangup).0, 0);
+    let out = first.run_ctl(&hangup);
+    let warns = String::from_utf8_lossy(&out.stderr).contains("this node has no majority");
+    assert!(out.status.success() && warns, "{out:?}");
     for phone in [&caller, &callee] {
         phone.answer(&phone.receive("BYE "), 200, "OK", false);
     }

@@ -268,7 +268,8 @@ pub(crate) async fn hangup(
         context.shards.broadcast(|| Input::Command(CoreCommand::Hangup(id))).await;
         tracing::info!(call = %id, "hung up by an operator");
     }
-    Ok(pb::HangupReply { found })
+    let no_majority = found && context.cluster.as_ref().is_some_and(|it| !it.handle.lease_valid());
+    Ok(pb::HangupReply { found, no_majority })
 }
 
 pub(crate) async fn change(
@@ -503,7 +504,7 @@ async fn own_explain(
 async fn own_hangup(tenant: Tenant, request: pb::HangupRequest) -> Result<pb::HangupReply, Status> {
     match own_call(&tenant, call_id(&request.id)?).await {
         Some(_) => hangup(tenant.context(), request).await,
-        None => Ok(pb::HangupReply { found: false }),
+        None => Ok(pb::HangupReply::default()),
     }
 }
 

@@ -199,6 +199,11 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
             if !reply.found {
                 return Err(Failure::Refused(format!("no call {id}")));
             }
+            if reply.no_majority {
+                eprintln!(
+                    "warning: this node has no majority. If another node has taken over the call, hang it up there."
+                );
+            }
             Ok(())
         }
         Calls::Hold { id } => change(client, id, CallAction::Hold, None).await,

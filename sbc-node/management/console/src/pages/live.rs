@@ -70,7 +70,11 @@ async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
     let Change { node, id, action, side, to, .. } = change;
     if action == "hangup" {
         let request = pb::HangupRequest { id: id.clone() };
-        return match ask.change(node, rpc!(CallsClient.hangup(request))).await?.found {
+        let reply = ask.change(node, rpc!(CallsClient.hangup(request))).await?;
+        return match reply.found {
+            true if reply.no_majority => Ok(format!(
+                "Node {node} has no majority. If another node has taken over the call, hang it up there."
+            )),
             true => Ok("The call is being hung up.".to_owned()),
             false => Err(format!("Node {node} no longer has this call.")),
         };

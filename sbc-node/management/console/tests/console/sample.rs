@@ -356,7 +356,9 @@ fn teach_history(node: &FakeNode) {
 }
 
 fn teach_changes(node: &FakeNode) {
-    node.on("Calls/Hangup", |_: pb::HangupRequest| Ok(pb::HangupReply { found: true }));
+    node.on("Calls/Hangup", |_: pb::HangupRequest| {
+        Ok(pb::HangupReply { found: true, no_majority: false })
+    });
     node.on("Calls/Change", |_: pb::ChangeCallRequest| Ok(pb::ChangeCallReply::default()));
     node.on("Trunks/Disable", |_: pb::TrunkRequest| Ok(pb::TrunkReply::default()));
     node.on("Bans/Remove", |_: pb::RemoveBansRequest| {
