@@ -550,8 +550,8 @@ pub(super) struct Cluster {
     /// addresses. Must exceed `lease`. On a LAN, set just this to `"300ms"` for a
     /// [faster takeover](failover.md#a-faster-takeover). Default: `lease` plus 230 ms.
     pub(super) handover: Option<Spanned<Span>>,
-    /// Maximum time that a 2xx is delayed until its dialog is replicated to a majority. Default:
-    /// `"500ms"`.
+    /// Maximum time that a 2xx is delayed until its dialog is replicated to a majority.
+    /// At least 8 s for a ringing call at virtual IPs that is already replicated. Default: `"500ms"`.
     pub(super) commit_wait: Option<Span>,
     /// New calls without a quorum: `"serve"` accepts them without failover protection; `"reject"`
     /// answers 503. Default: `"serve"`.

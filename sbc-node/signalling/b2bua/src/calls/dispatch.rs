@@ -281,10 +281,7 @@ impl CallTable {
                 call.dialogs_timer_fired();
                 call.update_dialogs(cx);
             }
-            CallTimer::Duration => {
-                let reason = "SIP;cause=200;text=\"Call duration limit\"";
-                call.end(cx, EndedBy::Sbc(EndCause::DurationLimit), None, Some(reason));
-            }
+            CallTimer::Duration => call.end_at_limit(cx),
             CallTimer::Transfer => call.transfer_overdue(cx),
             CallTimer::Announcement => call.announced(cx),
             CallTimer::Gather(side) => call.with_services(|services, call| {

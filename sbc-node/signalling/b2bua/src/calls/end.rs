@@ -64,6 +64,16 @@ impl Call {
         }
     }
 
+    /// Ends a call whose duration limit has expired. If a pause or a takeover has delayed that, the delay is not billed.
+    pub(super) fn end_at_limit(&mut self, cx: &mut Cx<'_>) {
+        let ends_now = self.phase.up().is_some() && !may_be_taken_over(&self.facts, cx);
+        if ends_now && let Some(limit_ms) = self.facts.ends_by_ms() {
+            self.facts.hung_up(limit_ms.min(cx.unix_ms()));
+        }
+        let reason = "SIP;cause=200;text=\"Call duration limit\"";
+        self.end(cx, EndedBy::Sbc(EndCause::DurationLimit), None, Some(reason));
+    }
+
     fn end_with(
         &mut self,
         cx: &mut Cx<'_>,

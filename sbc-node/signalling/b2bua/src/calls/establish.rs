@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::call::Call;
 use super::outbound::duration_limit;
 use crate::call::{Answered, Awaited, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup};
-use crate::contract::{Record, ReplicatedLeg, StoreId};
+use crate::contract::{Record, ReplicatedLeg, StoreId, Written};
 use crate::env::Cx;
+use crate::in_dialog::commit::FLOATING_WAIT;
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
 use crate::restore::{answer_record, leg_record, unseen_ok};
@@ -21,6 +22,11 @@ impl Call {
             self.relay_ok(cx, b, answered);
             return cx.report_answered(self.view());
         };
+        // Another node would go on from the record of the ringing call, and take the caller's BYE for a CANCEL. So
+        // a node that is cut off must lose the call before it gives up waiting.
+        let is_replicated = self.facts.written() == Written::Committed;
+        let floats = is_replicated && self.a.group != 0 && b.group != 0;
+        let wait = if floats { wait.max(FLOATING_WAIT) } else { wait };
         // This may be the only record of the call, so it has the duration limit already.
         let limit = duration_limit(cx, &self.facts, [&self.a, &b]);
         self.facts.duration_limited(limit.map(|limit| later_by(cx.unix_ms(), limit)));
@@ -145,7 +151,8 @@ impl Established {
             return facts.duration_limited(None);
         };
         let now_ms = cx.unix_ms();
-        let ends_by_ms = later_by(facts.answered_ms().unwrap_or(now_ms), limit);
+        // A new leg may bring a limit that the call has already passed. The time until now is billed.
+        let ends_by_ms = later_by(facts.answered_ms().unwrap_or(now_ms), limit).max(now_ms);
         facts.duration_limited(Some(ends_by_ms));
         let left = Duration::from_millis(ends_by_ms.saturating_sub(now_ms));
         self.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));

@@ -39,7 +39,7 @@ use crate::view::CallView;
 pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(4);
 /// The wait for a commit before a change is confirmed at floating addresses. It also outlasts the lease of
 /// a node whose links lose large packets, which is up to 7 s.
-const FLOATING_WAIT: Duration = Duration::from_secs(8);
+pub(crate) const FLOATING_WAIT: Duration = Duration::from_secs(8);
 
 /// Whether the changes of a call wait for a commit.
 pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>) -> bool {

@@ -189,7 +189,7 @@ impl World {
                 .zip(lists)
                 .map(|(n, list)| Node::new(NodeId(n), list, has_cloud, now))
                 .collect(),
-            record: replicated_call::tests::some_call(),
+            record: ReplicatedCall { written_ms: Some(1), ..replicated_call::tests::some_call() },
             has_cloud,
             foreign: BTreeSet::new(),
         };

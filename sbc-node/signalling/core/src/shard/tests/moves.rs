@@ -268,6 +268,20 @@ fn ringing(w: &mut World) -> Message {
 }
 
 #[test]
+fn the_answer_to_a_replicated_ringing_call_waits_for_its_commit_beyond_the_lease() {
+    for (is_replicated, wait_ms) in [(false, 500), (true, 8_000)] {
+        let mut settings = Settings::new();
+        settings.calls.early_records = is_replicated;
+        let mut w = node_with(1, settings);
+        let invite = ringing(&mut w);
+        w.hold_stores = true;
+        w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+        assert_eq!(w.last_wait.map(|wait| wait.as_millis()), Some(wait_ms));
+        w.nothing(Who::A);
+    }
+}
+
+#[test]
 fn rfc3261_16_7_all_phones_of_a_user_move_and_the_first_answer_wins() {
     let [mut old, mut new] = [1, 2].map(|n| node_with(n, users::settings(false)));
     users::register(&mut old, Who::B, 1, "Contact: <sip:a@192.0.2.1>, <sip:b@192.0.2.1>\n");

@@ -367,6 +367,16 @@ fn a_call_that_a_peer_disowns_after_a_takeover_is_billed_until_it_was_last_serve
 }
 
 #[test]
+fn a_duration_limit_that_expires_during_a_takeover_ends_the_billing() {
+    let mut first = World::new();
+    set_up(&mut first, "", "");
+    first.records.last_mut().unwrap().ends_by_ms = Some(OUTAGE_MS + 300);
+    let mut w = taken_from(&first);
+    w.ms(100);
+    assert_eq!(w.cdrs[0].ended_ms, OUTAGE_MS + 300);
+}
+
+#[test]
 fn media_of_either_side_shows_that_a_call_has_outlasted_its_takeover() {
     for side in Side::BOTH {
         let mut w = after_takeover();
