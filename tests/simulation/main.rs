@@ -88,8 +88,17 @@ const USUAL_LOG_SEEDS: u64 = 20;
 const USUAL_ADDRESS_SEEDS: u64 = 32;
 
 /// Seeds that have found a fault in a long run.
-const KEPT_SEEDS: [u64; 7] =
-    [21_228, 9_114_535, 1_000_300_869, 2_078_000_226, 2_078_000_839, 3_000_021_061, 3_012_000_362];
+const KEPT_SEEDS: [u64; 9] = [
+    21_228,
+    305_558,
+    9_114_535,
+    1_000_300_869,
+    1_000_303_202,
+    2_078_000_226,
+    2_078_000_839,
+    3_000_021_061,
+    3_012_000_362,
+];
 
 #[derive(PartialEq, Eq)]
 struct Run {

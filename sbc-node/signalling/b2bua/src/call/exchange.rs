@@ -27,6 +27,8 @@ pub(crate) struct Exchange {
     pub(crate) request: SentRequest,
     /// The peer's connection by which the request was sent, if the leg had one.
     pub(crate) conn: Option<ConnId>,
+    /// The call was paused since the request left by a connection. The end of that connection may be our own doing.
+    pub(crate) was_paused: bool,
 }
 
 impl Exchange {

@@ -265,6 +265,11 @@ pub enum Referral {
 }
 
 impl Transfer {
+    /// Whether the REFER of `side` with this CSeq has asked for this transfer, and the transferee has gone to the target.
+    pub(crate) fn has_succeeded_for(&self, side: Side, seq: u32) -> bool {
+        (self.by, self.seq, self.outcome) == (side, seq, Some(200))
+    }
+
     /// A transfer whose target is not called yet.
     pub(crate) fn new(by: Side, seq: u32, is_silent: bool) -> Transfer {
         Transfer {

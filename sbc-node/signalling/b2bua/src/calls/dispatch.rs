@@ -581,6 +581,13 @@ impl Call {
                 self.bridge().update_own_dialog(cx, &pending);
             }
             Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),
+            // The 202 of the former node was lost, and the transfer has succeeded since.
+            Method::Refer
+                if gone
+                    && self.phase.transfer().is_some_and(|it| it.has_succeeded_for(side, seq)) =>
+            {
+                self.bridge().answer(cx, side, &pending, 202, &[]);
+            }
             _ if gone => self.bridge().answer(cx, side, &pending, 481, &[]),
             Method::Invite | Method::Update if may_be_stale => {
                 self.bridge().answer(cx, side, &pending, 491, &[]);

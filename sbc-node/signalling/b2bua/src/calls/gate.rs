@@ -178,11 +178,6 @@ impl CallTable {
             Deferred::Input(input) => return Some(input),
             Deferred::Message(message) => return message.into_input(cx),
             Deferred::ConnClosed(flow, requests) => self.lose_connection(cx, &flow, requests),
-            // The next resumption repeats this event.
-            Deferred::Resumed(key) if cx.env.node.gate.is_paused(key) => {}
-            Deferred::Resumed(key) => {
-                self.with(cx, key, |call, cx| call.bridge().resend_over_connections(cx));
-            }
             Deferred::FailedWrite(id) => self.write_after_pause(cx, id),
             Deferred::FailedRequest(purpose, error) => self.client_failed(cx, purpose, error),
             Deferred::Transfer(step) => self.transfer(cx, step),
@@ -276,8 +271,8 @@ impl CallTable {
         keys.iter().for_each(|key| _ = cx.env.node.gate.resume(*key));
         for key in &keys {
             self.with(cx, *key, |call, cx| {
-                if call.view().setup().is_none() && !call.exchanges.is_empty() {
-                    cx.env.node.gate.defer(Deferred::Resumed(*key));
+                if call.view().setup().is_none() {
+                    call.bridge().resend_over_connections(cx);
                 }
             });
         }

@@ -160,6 +160,7 @@ impl Bridge<'_> {
                     pending,
                     request,
                     conn,
+                    was_paused: false,
                 }));
                 true
             }

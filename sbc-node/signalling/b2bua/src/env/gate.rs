@@ -27,8 +27,6 @@ pub enum Deferred {
     Message(Box<DeferredMessage>),
     /// The end of a connection, with our requests that were open on it. The registrar has had it already.
     ConnClosed(Flow, Vec<ClientId>),
-    /// A call with open requests has resumed. Only the events before this one tell which connections have ended.
-    Resumed(CallKey),
     FailedWrite(StoreId),
     FailedRequest(Purpose, Option<SendError>),
     Transfer(Step),

@@ -219,10 +219,12 @@ impl Bridge<'_> {
 
     /// Sends a request by another path, if it has failed because its connection had ended unnoticed.
     fn reroute(&mut self, cx: &mut Cx<'_>, exchange: &mut Exchange) -> bool {
-        if exchange.conn.is_none() || matches!(*self.phase, Phase::Setup(_)) {
+        let was_paused = std::mem::take(&mut exchange.was_paused);
+        if (exchange.conn.is_none() && !was_paused) || matches!(*self.phase, Phase::Setup(_)) {
             return false;
         }
-        if let Some(mut agent) = self.agent(exchange.to, 0)
+        if exchange.conn.is_some()
+            && let Some(mut agent) = self.agent(exchange.to, 0)
             && agent.leg.connection() == exchange.conn
         {
             agent.lose_connection(cx);
@@ -242,15 +244,18 @@ impl Bridge<'_> {
 
     /// Repeats the open requests whose connections have ended while their address was gone. The request or
     /// its response may be lost, and no timer repeats either (RFC 3261 §17.1). A connection that is still
-    /// open loses nothing, so it only gets a probe.
+    /// open loses nothing, so it only gets a probe. If that or the backlog shows its end, [`Self::reroute`] repeats the request.
     pub(crate) fn resend_over_connections(&mut self, cx: &mut Cx<'_>) {
         for mut exchange in self.exchanges.take_all() {
             if let Some(leg) = self.leg(exchange.to)
                 && leg.hop.target.transport.is_reliable()
-                && (leg.is_rebound_since(exchange.conn)
-                    || !cx.env.txn.probe_connection(exchange.request.client()))
             {
-                self.resend(cx, &mut exchange);
+                exchange.was_paused = true;
+                if leg.is_rebound_since(exchange.conn)
+                    || !cx.env.txn.probe_connection(exchange.request.client())
+                {
+                    self.resend(cx, &mut exchange);
+                }
             }
             self.exchanges.push(exchange);
         }

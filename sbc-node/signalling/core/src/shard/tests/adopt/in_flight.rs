@@ -473,6 +473,20 @@ fn a_refer_whose_202_was_lost_does_not_begin_its_failed_transfer_again() {
     w.expect(Who::A, "202");
 }
 
+#[test]
+fn a_refer_whose_202_was_lost_is_accepted_again_if_its_transfer_has_succeeded() {
+    let (mut old, call) = call_with(settings(1));
+    let invite = transfer(&mut old, &call);
+    old.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    let record = old.records.iter().rfind(|it| it.has_handed_over(crate::media::Side::B));
+    let mut w = successor(record.unwrap(), 1_300);
+    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
+    for (seq, status) in [(102, "202"), (103, "481")] {
+        a_says(&mut w, &call, "REFER", seq, REFER_TO);
+        w.expect(Who::A, status);
+    }
+}
+
 /// B accepts the re-INVITE that connects it with the target.
 fn transferee_accepts(w: &mut World) {
     let mut sent = crate::shard::tests::hoster::received(w, Who::B).into_iter();

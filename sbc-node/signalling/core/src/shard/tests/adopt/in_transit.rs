@@ -318,18 +318,22 @@ fn the_probe_for_a_request_takes_the_connection_that_the_sbc_has_opened() {
 
 #[test]
 fn a_request_is_repeated_if_the_connection_that_the_sbc_has_opened_ends_during_a_pause() {
-    let mut w = settings(1).begin();
-    let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
-    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
-    let invite = w.expect(Who::B, "INVITE");
-    w.answer(Who::B, &invite, 100, "", "");
-    w.forget(Who::A);
-    group_is(&mut w, GroupChange::Lost);
-    w.input(Input::ConnClosed { flow: connection_of_b() });
-    group_is(&mut w, GroupChange::Held);
-    assert_eq!(w.expect(Who::B, "INVITE").as_bytes(), invite.as_bytes());
-    w.answer(Who::B, &invite, 200, "", &hold_answer());
-    w.expect(Who::A, "200");
+    for has_response in [true, false] {
+        let mut w = settings(1).begin();
+        let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
+        a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+        let invite = w.expect(Who::B, "INVITE");
+        if has_response {
+            w.answer(Who::B, &invite, 100, "", "");
+        }
+        w.forget(Who::A);
+        group_is(&mut w, GroupChange::Lost);
+        w.input(Input::ConnClosed { flow: connection_of_b() });
+        group_is(&mut w, GroupChange::Held);
+        assert_eq!(w.expect(Who::B, "INVITE").as_bytes(), invite.as_bytes());
+        w.answer(Who::B, &invite, 200, "", &hold_answer());
+        w.expect(Who::A, "200");
+    }
 }
 
 #[test]
