@@ -222,7 +222,10 @@ impl World {
         // The only voter is a majority by itself. The plan spares the disks and clocks of a majority too.
         self.note_sole_voter();
         let needs_others = [Fault::Damage, Fault::Wipe, Fault::Remove, Fault::WrongYear];
-        if needs_others.contains(&fault) && self.ailments.sole_voter == Some(node) {
+        let misleads_start = fault == Fault::Step && self.nodes[node].process().is_none();
+        if (needs_others.contains(&fault) || misleads_start)
+            && self.ailments.sole_voter == Some(node)
+        {
             return;
         }
         tell(None, format!("=== {fault:?} n{} (group {group})", node + 1));
