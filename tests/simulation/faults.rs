@@ -222,8 +222,8 @@ impl World {
         // The only voter is a majority by itself. The plan spares the disks and clocks of a majority too.
         self.note_sole_voter();
         let needs_others = [Fault::Damage, Fault::Wipe, Fault::Remove, Fault::WrongYear];
-        let misleads_start = fault == Fault::Step && self.nodes[node].process().is_none();
-        if (needs_others.contains(&fault) || misleads_start)
+        let steps_while_down = fault == Fault::Step && self.nodes[node].process().is_none();
+        if (needs_others.contains(&fault) || steps_while_down)
             && self.ailments.sole_voter == Some(node)
         {
             return;

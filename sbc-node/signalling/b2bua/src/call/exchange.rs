@@ -27,7 +27,8 @@ pub(crate) struct Exchange {
     pub(crate) request: SentRequest,
     /// The peer's connection by which the request was sent, if the leg had one.
     pub(crate) conn: Option<ConnId>,
-    /// The call was paused since the request left by a connection. The end of that connection may be our own doing.
+    /// The call was paused after the request was sent over a reliable transport. The node may have closed that
+    /// connection when it lost its address, so a transport error causes one more attempt instead of a 503.
     pub(crate) was_paused: bool,
 }
 

@@ -265,7 +265,7 @@ pub enum Referral {
 }
 
 impl Transfer {
-    /// Whether the REFER of `side` with this CSeq has asked for this transfer, and the transferee has gone to the target.
+    /// Whether this transfer has succeeded, and was requested by the REFER from `side` with the CSeq `seq`.
     pub(crate) fn has_succeeded_for(&self, side: Side, seq: u32) -> bool {
         (self.by, self.seq, self.outcome) == (side, seq, Some(200))
     }

@@ -581,7 +581,7 @@ impl Call {
                 self.bridge().update_own_dialog(cx, &pending);
             }
             Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),
-            // The 202 of the former node was lost, and the transfer has succeeded since.
+            // A retransmission after a takeover: the 202 was lost, and the transfer has succeeded since.
             Method::Refer
                 if gone
                     && self.phase.transfer().is_some_and(|it| it.has_succeeded_for(side, seq)) =>

@@ -244,7 +244,8 @@ impl Bridge<'_> {
 
     /// Repeats the open requests whose connections have ended while their address was gone. The request or
     /// its response may be lost, and no timer repeats either (RFC 3261 §17.1). A connection that is still
-    /// open loses nothing, so it only gets a probe. If that or the backlog shows its end, [`Self::reroute`] repeats the request.
+    /// open loses nothing, so it only gets a probe. If the connection turns out to be closed after all,
+    /// [`Self::reroute`] sends the request again.
     pub(crate) fn resend_over_connections(&mut self, cx: &mut Cx<'_>) {
         for mut exchange in self.exchanges.take_all() {
             if let Some(leg) = self.leg(exchange.to)

@@ -7,7 +7,7 @@
 //! | one with its 2xx | repeats the 2xx |
 //! | one whose final response may be lost | repeats the 2xx or sends 491, if the record is younger than 64·T1 |
 //! | a REFER without an answer | refuses it with 500 |
-//! | a transfer | reports its failure, or its success if the other leg is handed over; a copy of that REFER then gets 202 |
+//! | a transfer | reports its failure, or its success if the other leg is handed over; after a success, a retransmitted REFER gets 202 |
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
