@@ -88,12 +88,14 @@ const USUAL_LOG_SEEDS: u64 = 20;
 const USUAL_ADDRESS_SEEDS: u64 = 32;
 
 /// Seeds that have found a fault in a long run.
-const KEPT_SEEDS: [u64; 9] = [
+const KEPT_SEEDS: [u64; 11] = [
     21_228,
     305_558,
     9_114_535,
     1_000_300_869,
     1_000_303_202,
+    1_000_306_788,
+    1_000_306_912,
     2_078_000_226,
     2_078_000_839,
     3_000_021_061,

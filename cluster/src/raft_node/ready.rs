@@ -120,7 +120,9 @@ impl RaftNode {
             let change = BindingChange::Deleted;
             self.event(Event::BindingChanged { key, change, last: Some(last) });
         }
-        owned.extend(self.settle_session());
+        let written = self.settle_session();
+        self.report_moved_since_first_write(&written, &owned);
+        owned.extend(written);
         {
             let tables = self.tables.read();
             let still = |key: &DialogKey| tables.dialog(key).is_some_and(|row| row.owner == id);
@@ -154,6 +156,24 @@ impl RaftNode {
             self.event(Event::DialogsLost { to, dialogs });
         }
         kept
+    }
+
+    /// Reports the calls of another node whose first write a snapshot has settled: the former tables did not
+    /// have them yet. A call without a row stays here, because its write may have been refused.
+    pub(super) fn report_moved_since_first_write(
+        &mut self,
+        written: &[DialogKey],
+        owned: &[DialogKey],
+    ) {
+        let mut new: BTreeSet<&DialogKey> = written.iter().collect();
+        for key in owned {
+            new.remove(key);
+        }
+        {
+            let tables = self.tables.read();
+            new.retain(|key| tables.dialog(key).is_some());
+        }
+        self.report_lost(new);
     }
 
     /// The log index up to which this process knows what became of its calls.

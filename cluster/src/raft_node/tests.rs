@@ -401,6 +401,23 @@ fn a_carried_call_that_another_node_has_had_meanwhile_is_reported_as_lost() {
 }
 
 #[test]
+fn a_call_that_has_moved_since_its_first_write_is_reported_as_lost_after_a_snapshot() {
+    let [moved, reported, refused] = [1, 2, 3].map(|byte| DialogKey([byte; 16]));
+    let log = recovered(Entry { index: 2, term: 1, ..Entry::default() });
+    let config = RaftNodeConfig { id: NodeId(2), ..config() };
+    let mut core = RaftNode::new(config, log, LeaseCell::default(), Time::ZERO).expect("a core");
+    for (index, key) in [(2, moved), (3, reported)] {
+        core.tables().write().apply(index, write_of_call(key, index)).expect("a write");
+    }
+    core.report_moved_since_first_write(&[moved, moved, reported, refused], &[reported]);
+    let lost = core.outputs.drain(..).filter_map(|output| match output {
+        Output::Event(Event::DialogsLost { to, dialogs }) => Some((to, dialogs)),
+        _ => None,
+    });
+    assert_eq!(lost.collect::<Vec<_>>(), [(NodeId(1), vec![moved])]);
+}
+
+#[test]
 fn a_lease_of_a_node_that_is_on_its_way_up_is_waited_for() {
     let (mut now, node) = (Time::ZERO, NodeId(2));
     let mut core = leader(&mut now);

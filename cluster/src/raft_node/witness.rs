@@ -119,7 +119,10 @@ impl RaftNode {
             });
             // A node that drains is about to stop. No write passes until the successor has the whole log.
             let matched = |id: NodeId| self.raft.raft.prs().get(id.0).map(|peer| peer.matched);
-            fit.max_by_key(|(id, node)| (node.is_eligible(), matched(*id))).map(|(id, _)| id)
+            // Another node may not reach the holder of the addresses, whose lease would then lapse.
+            let holds = |id: NodeId| tables.addresses().any(|(_, row)| row.holder == Some(id));
+            let best = fit.max_by_key(|(id, node)| (node.is_eligible(), holds(*id), matched(*id)));
+            best.map(|(id, _)| id)
         };
         if let Some(successor) = successor {
             self.raft.transfer_leader(successor.0);

@@ -135,6 +135,19 @@ fn a_witness_stands_after_all_if_the_node_to_which_it_gave_way_cannot_win() {
 }
 
 #[test]
+fn a_witness_hands_the_leadership_to_the_holder_of_the_addresses() {
+    for case in 0..4 {
+        let (mut world, holder, other) = World::pair_with_witness(case, 0);
+        let witness = world.ids().into_iter().find(|id| world.is_witness(*id)).expect("a witness");
+        world.give(holder, Input::TransferLeader(witness)).expect("a transfer");
+        world.wait(500);
+        world.one_way = [(holder, other), (other, holder)].into();
+        world.wait(800);
+        assert_eq!([world.leader(), world.holder()], [Some(holder); 2], "case {case}");
+    }
+}
+
+#[test]
 fn a_witness_hands_the_leadership_to_the_node_that_keeps_up() {
     for is_holder_slow in [false, true] {
         let (mut world, holder, other) = World::pair_with_witness(0, 0);
