@@ -586,7 +586,7 @@ impl Call {
                 if gone
                     && self.phase.transfer().is_some_and(|it| it.has_succeeded_for(side, seq)) =>
             {
-                self.bridge().answer(cx, side, &pending, 202, &[]);
+                self.bridge().accept_refer(cx, side, &pending);
             }
             _ if gone => self.bridge().answer(cx, side, &pending, 481, &[]),
             Method::Invite | Method::Update if may_be_stale => {

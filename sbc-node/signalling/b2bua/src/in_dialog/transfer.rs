@@ -114,6 +114,11 @@ pub(crate) fn write_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>, record: Re
     }
 }
 
+/// Whether the sender of a REFER wants no NOTIFY (RFC 4488).
+fn is_silent(refer: &Message) -> bool {
+    refer.header(HeaderName::ReferSub).is_some_and(|value| value.starts_with("false"))
+}
+
 impl Bridge<'_> {
     /// Accepts a REFER, and calls its target for the sender.
     pub(crate) fn carry_out(
@@ -157,19 +162,25 @@ impl Bridge<'_> {
             Some((shard, tag)) => self.claim(cx, side, tag).map(|claim| Step::Claim(shard, claim)),
             None => self.call_for(cx, side, (pending, uri), referral, forwards).map(Step::Begin),
         };
-        let (Some(step), Some(transferor)) = (step, self.leg(side)) else {
+        let Some(step) = step.filter(|_| self.leg(side).is_some()) else {
             return self.answer(cx, side, pending, 488, &[]);
         };
-        let is_silent =
-            request.header(HeaderName::ReferSub).is_some_and(|v| v.starts_with("false"));
+        self.accept_refer(cx, side, pending);
+        self.begin_transfer(cx, step, Transfer::new(side, seq, is_silent(request)));
+        self.notify_progress(cx, 100);
+    }
+
+    /// Sends the 202 for a REFER that the SBC carries out.
+    pub(crate) fn accept_refer(&mut self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
+        let request = &pending.request;
         let mut out = cx.response(request, &pending.flow, 202, "", None);
-        wire::write_dialog(cx, &mut out, request, transferor);
-        if is_silent {
+        if let Some(transferor) = self.leg(side) {
+            wire::write_dialog(cx, &mut out, request, transferor);
+        }
+        if is_silent(request) {
             out.header(HeaderName::ReferSub, "false");
         }
         cx.respond(self.view().recipient(side), pending.server, 202, out.finish());
-        self.begin_transfer(cx, step, Transfer::new(side, seq, is_silent));
-        self.notify_progress(cx, 100);
     }
 
     /// The request for the target's leg, by the transferor on `side`.
