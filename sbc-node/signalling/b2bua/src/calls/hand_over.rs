@@ -57,11 +57,14 @@ impl CallTable {
 
     /// Returns false if the call needs another round.
     fn hand_over_call(&mut self, cx: &mut Cx<'_>, key: CallKey, round: HandOverRound) -> bool {
-        // Each cancelled attempt is gone afterwards, so the loop ends.
+        // Each cancelled attempt and confirmed request is gone afterwards, so the loop ends.
         while let Some(call) = self.get(key) {
             match next_step(cx, call, round) {
                 Step::Stay => break,
                 Step::Wait => return false,
+                Step::Confirm(number) => {
+                    self.with(cx, key, |call, cx| call.bridge().confirm_early(cx, number))
+                }
                 Step::Pause => {
                     if self.with(cx, key, write_ringing) == Some(true) {
                         cx.env.node.gate.pause(key);

@@ -55,6 +55,17 @@ impl Bridge<'_> {
         })
     }
 
+    /// Answers an INFO or MESSAGE that has been passed on, before the other side does.
+    pub(crate) fn confirm_early(&mut self, cx: &mut Cx<'_>, number: u16) {
+        let Some(mut exchange) = self.exchanges.take(number) else { return };
+        if let Some(pending) = exchange.pending.take() {
+            // RFC 3428 §4: 202 does not claim that the message was delivered.
+            let status = if pending.request.method() == Some(&Method::Message) { 202 } else { 200 };
+            self.answer(cx, exchange.to.other(), &pending, status, &[]);
+        }
+        self.exchanges.push(exchange);
+    }
+
     /// Handles a response to the request of an exchange.
     #[must_use]
     pub(crate) fn exchange_response(

@@ -32,6 +32,8 @@ pub(crate) enum Step {
     Stay,
     /// An exchange is under way that no record can describe.
     Wait,
+    /// Answer the INFO or MESSAGE of this exchange without waiting for the other side.
+    Confirm(u16),
     /// Write the ringing call, and pause it.
     Pause,
     /// Cancel this attempt, which cannot move. Others can.
@@ -83,6 +85,12 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
     let is_affected =
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
     match call.phase {
+        _ if round == HandOverRound::Last
+            && let Some(number) = unrepeatable_request(call)
+            && is_affected() =>
+        {
+            Step::Confirm(number)
+        }
         Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
         // Only this node has the DTMF digits that the BYE waits for.
         Phase::Up(_) if call.media.holds_bye() && is_affected() => wait_or(round, Step::End),
@@ -96,6 +104,16 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
         }
         Phase::Up(_) | Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
     }
+}
+
+/// The exchange of an unanswered request that takes effect each time it arrives, such as a DTMF digit. Its sender
+/// would retransmit it, and the next node would pass it on as a new request.
+fn unrepeatable_request(call: CallView<'_>) -> Option<u16> {
+    let found = call.exchanges.iter().find(|exchange| {
+        let method = exchange.pending.as_ref().and_then(|pending| pending.request.method());
+        matches!(method, Some(Method::Info | Method::Message))
+    });
+    found.map(|exchange| exchange.number)
 }
 
 /// Whether a peer waits for a response, or may lack our BYE. The next node would refuse the request,

@@ -423,6 +423,29 @@ fn a_planned_move_waits_for_a_request_and_for_our_bye() {
 }
 
 #[test]
+fn a_planned_move_answers_an_info_or_message_so_that_its_sender_does_not_repeat_it() {
+    let (mut w, call) = call_with(settings(1));
+    let requests = [(102, "INFO", "200"), (103, "INFO", "200"), (104, "MESSAGE", "202")];
+    for (seq, method, _) in requests {
+        a_says(&mut w, &call, method, seq, "");
+        w.expect(Who::B, method);
+    }
+    let hand_over = |w: &mut World, round| {
+        w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], round);
+        w.input(Input::Tick);
+    };
+    hand_over(&mut w, HandOverRound::Patient);
+    w.nothing(Who::A);
+    hand_over(&mut w, HandOverRound::Last);
+    let mut answers: Vec<_> = crate::shard::tests::hoster::received(&mut w, Who::A)
+        .iter()
+        .map(|answer| (seq(answer), answer.status().unwrap().to_string()))
+        .collect();
+    answers.sort();
+    assert_eq!(answers, requests.map(|(seq, _, status)| (seq, status.to_owned())));
+}
+
+#[test]
 fn a_refer_that_was_passed_on_keeps_its_numbers_or_gets_its_answer() {
     let mut passing = settings(1);
     passing.pbx.transfers = Transfers::Pass;
@@ -481,10 +504,11 @@ fn a_refer_whose_202_was_lost_is_accepted_again_if_its_transfer_has_succeeded() 
     let record = old.records.iter().rfind(|it| it.has_handed_over(crate::media::Side::B));
     let mut w = successor(record.unwrap(), 1_300);
     assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
-    for (seq, status) in [(102, "202"), (103, "481")] {
-        a_says(&mut w, &call, "REFER", seq, REFER_TO);
-        w.expect(Who::A, status);
-    }
+    a_says(&mut w, &call, "REFER", 102, REFER_TO);
+    let accepted = w.expect(Who::A, "202");
+    assert_eq!(accepted.header(HeaderName::Contact), call.ok.header(HeaderName::Contact));
+    a_says(&mut w, &call, "REFER", 103, REFER_TO);
+    w.expect(Who::A, "481");
 }
 
 /// B accepts the re-INVITE that connects it with the target.
