@@ -280,6 +280,8 @@ pub(crate) struct RaftNode {
     /// The witnesses in the tables.
     witnesses: BTreeSet<NodeId>,
     witness_pause: Option<witness::Pause>,
+    /// As a leading witness: the highest index that a node had stored at the last tick.
+    furthest_node_log: u64,
     /// The commit index must be written to disk because the membership changed.
     conf_changed: bool,
     /// Number of the write with that index, until it is on disk.
@@ -414,6 +416,7 @@ impl RaftNode {
             conf,
             witnesses: BTreeSet::new(),
             witness_pause: None,
+            furthest_node_log: 0,
             conf_changed: false,
             conf_writing: None,
             last_write: None,

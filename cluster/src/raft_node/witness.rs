@@ -107,8 +107,13 @@ impl RaftNode {
 
     /// As a leading witness: transfers the leadership to a node that has caught up.
     pub(super) fn hand_back(&mut self) {
-        if !self.is_witness() || self.raft.raft.lead_transferee.is_some() || !self.is_settled(CALM)
-        {
+        if !self.is_witness() {
+            return;
+        }
+        let peers = self.raft.raft.prs().iter().filter(|(id, _)| self.is_node(NodeId(**id)));
+        let furthest = peers.map(|(_, peer)| peer.matched).max().unwrap_or(0);
+        let a_tick_ago = std::mem::replace(&mut self.furthest_node_log, furthest);
+        if self.raft.raft.lead_transferee.is_some() || !self.is_settled(CALM) {
             return;
         }
         let successor = {
@@ -119,9 +124,14 @@ impl RaftNode {
             });
             // A node that drains is about to stop. No write passes until the successor has the whole log.
             let matched = |id: NodeId| self.raft.raft.prs().get(id.0).map(|peer| peer.matched);
-            // Another node may not reach the holder of the addresses, whose lease would then lapse.
-            let holds = |id: NodeId| tables.addresses().any(|(_, row)| row.holder == Some(id));
-            let best = fit.max_by_key(|(id, node)| (node.is_eligible(), holds(*id), matched(*id)));
+            // Another node may not reach the holder of the addresses, whose lease would then lapse. So the holder
+            // comes first, unless it lags by more than an acknowledgement on its way.
+            let is_prompt_holder = |id: NodeId| {
+                matched(id) >= Some(a_tick_ago)
+                    && tables.addresses().any(|(_, row)| row.holder == Some(id))
+            };
+            let best = fit
+                .max_by_key(|(id, node)| (node.is_eligible(), is_prompt_holder(*id), matched(*id)));
             best.map(|(id, _)| id)
         };
         if let Some(successor) = successor {

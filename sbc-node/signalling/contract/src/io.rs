@@ -389,6 +389,9 @@ pub enum HandOverRound {
     Patient,
     /// The addresses leave after this round.
     Last,
+    /// The last round of a node that its peers no longer reach: it has lost its link, or a cloud has moved the
+    /// addresses. What it has sent lately may be lost.
+    CutOff,
 }
 
 /// The direction of a traced message.

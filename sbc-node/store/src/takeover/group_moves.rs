@@ -105,7 +105,8 @@ impl GroupMoves {
     }
 
     /// `answer` is the shards' combined answer to the last command that expects one, once all have
-    /// replied. `patience` applies to groups that begin to leave now.
+    /// replied. `patience` applies to groups that begin to leave now. It is below [`PATIENCE`] if the peers no
+    /// longer reach this node.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -130,9 +131,11 @@ impl GroupMoves {
                 (patient, until)
             }
             Some((Step::HandOver(HandOverRound::Patient), _)) => {
-                (Step::HandOver(HandOverRound::Last), now + STEP_WITHIN)
+                let round =
+                    if patience < PATIENCE { HandOverRound::CutOff } else { HandOverRound::Last };
+                (Step::HandOver(round), now + STEP_WITHIN)
             }
-            Some((Step::HandOver(HandOverRound::Last), _)) => (Step::Disconnect, now + STEP_WITHIN),
+            Some((Step::HandOver(_), _)) => (Step::Disconnect, now + STEP_WITHIN),
             Some((Step::Disconnect, _)) => {
                 self.step = None;
                 return self
@@ -200,7 +203,7 @@ impl GroupMoves {
 
     /// Whether the last round of a hand-over has begun, and its groups are not released yet.
     pub(super) fn is_closing(&self) -> bool {
-        matches!(self.step, Some((Step::HandOver(HandOverRound::Last) | Step::Disconnect, _)))
+        self.step.is_some_and(|(step, _)| step != Step::HandOver(HandOverRound::Patient))
     }
 
     /// Whether the addresses of a group may be gone, and the shards still wait for its next holder.
@@ -220,7 +223,7 @@ impl GroupMoves {
 
 #[cfg(test)]
 mod tests {
-    use HandOverRound::{Last, Patient};
+    use HandOverRound::{CutOff, Last, Patient};
     use Tenure::{Asked, Elsewhere, Held, Vacant};
 
     use super::*;
@@ -281,6 +284,15 @@ mod tests {
             b.now += STEP_WITHIN;
             b.see([Asked, Asked], answer);
             assert!(b.moves.may_release(1) && b.moves.may_release(2));
+        }
+    }
+
+    #[test]
+    fn the_shards_learn_that_their_peers_no_longer_reach_them() {
+        let mut b = Bench::new();
+        for round in [Patient, CutOff] {
+            b.moves.handle(b.now, &[(1, Asked), (2, Held)].into(), Some(1), Duration::ZERO);
+            assert_eq!(b.moves.poll(), Some(GroupCommand::HandOver(vec![1], round)));
         }
     }
 

@@ -43,7 +43,7 @@ impl CallTable {
         }
         let keys = self.running_where(cx, |call| next_step(cx, call, round) != Step::Stay);
         let waiting = keys.into_iter().filter(|key| !self.hand_over_call(cx, *key, round)).count();
-        if round == HandOverRound::Last {
+        if round != HandOverRound::Patient {
             groups.iter().for_each(|group| self.begin_transit(cx, *group));
             return 0;
         }

@@ -84,10 +84,12 @@ pub(crate) fn confirming_write(call: CallView<'_>) -> Option<StoreId> {
 pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -> Step {
     let is_affected =
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
+    let moves = || is_affected() || legs(call).any(|leg| leaves(cx, leg.group));
     match call.phase {
+        // Not after a cut: the other side may lack the request, and only its sender can repeat it.
         _ if round == HandOverRound::Last
             && let Some(number) = unrepeatable_request(call)
-            && is_affected() =>
+            && moves() =>
         {
             Step::Confirm(number)
         }
@@ -99,7 +101,7 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
             let needs_answer = up.b.dialog.owed_ack().is_some_and(|owed| owed.needs_answer);
             wait_or(round, if needs_answer { Step::End } else { Step::Stay })
         }
-        Phase::Up(_) | Phase::Ending(_) if is_in_transaction(call) && is_affected() => {
+        Phase::Up(_) | Phase::Ending(_) if is_in_transaction(call) && moves() => {
             wait_or(round, Step::Stay)
         }
         Phase::Up(_) | Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
@@ -164,7 +166,7 @@ fn setup_step(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup, round: HandOverRou
 fn wait_or(round: HandOverRound, last: Step) -> Step {
     match round {
         HandOverRound::Patient => Step::Wait,
-        HandOverRound::Last => last,
+        HandOverRound::Last | HandOverRound::CutOff => last,
     }
 }
 

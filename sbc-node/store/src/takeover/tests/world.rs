@@ -470,7 +470,9 @@ impl Node {
             Output::RepeatByes(record) => {
                 self.commands.push(CoreCommand::EndedElsewhere(record.id));
             }
-            Output::HandOver { step, round: HandOverRound::Last, .. } => {
+            Output::HandOver {
+                step, round: HandOverRound::Last | HandOverRound::CutOff, ..
+            } => {
                 self.handed_over = Some(self.calls.clone());
                 return Some(Input::Answered { step, waiting: 0 });
             }

@@ -423,26 +423,32 @@ fn a_planned_move_waits_for_a_request_and_for_our_bye() {
 }
 
 #[test]
-fn a_planned_move_answers_an_info_or_message_so_that_its_sender_does_not_repeat_it() {
-    let (mut w, call) = call_with(settings(1));
-    let requests = [(102, "INFO", "200"), (103, "INFO", "200"), (104, "MESSAGE", "202")];
-    for (seq, method, _) in requests {
-        a_says(&mut w, &call, method, seq, "");
-        w.expect(Who::B, method);
+fn a_planned_move_answers_an_info_or_message_that_the_other_side_has_probably_received() {
+    let requests = [(102, "INFO"), (103, "INFO"), (104, "MESSAGE")];
+    let confirmed = [(102, 200), (103, 200), (104, 202)];
+    for (groups, last, expected) in [
+        ([FLOATING; 2], HandOverRound::Last, &confirmed[..]),
+        ([0, FLOATING], HandOverRound::Last, &confirmed[..]),
+        ([FLOATING; 2], HandOverRound::CutOff, &[]),
+    ] {
+        let (mut w, call) = call_with(Settings { groups, ..settings(1) });
+        for (seq, method) in requests {
+            a_says(&mut w, &call, method, seq, "");
+            w.expect(Who::B, method);
+        }
+        let hand_over = |w: &mut World, round| {
+            w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], round);
+            w.input(Input::Tick);
+        };
+        hand_over(&mut w, HandOverRound::Patient);
+        w.nothing(Who::A);
+        hand_over(&mut w, last);
+        let received = crate::shard::tests::hoster::received(&mut w, Who::A);
+        let mut answers: Vec<_> =
+            received.iter().map(|it| (seq(it), it.status().unwrap())).collect();
+        answers.sort_unstable();
+        assert_eq!(answers, expected, "{groups:?} {last:?}");
     }
-    let hand_over = |w: &mut World, round| {
-        w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], round);
-        w.input(Input::Tick);
-    };
-    hand_over(&mut w, HandOverRound::Patient);
-    w.nothing(Who::A);
-    hand_over(&mut w, HandOverRound::Last);
-    let mut answers: Vec<_> = crate::shard::tests::hoster::received(&mut w, Who::A)
-        .iter()
-        .map(|answer| (seq(answer), answer.status().unwrap().to_string()))
-        .collect();
-    answers.sort();
-    assert_eq!(answers, requests.map(|(seq, _, status)| (seq, status.to_owned())));
 }
 
 #[test]
