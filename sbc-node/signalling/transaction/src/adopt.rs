@@ -58,6 +58,11 @@ impl<O: Copy> TransactionLayer<O> {
         self.server_of(request)?.owner
     }
 
+    /// Whether a request repeats one that has its final response.
+    pub fn is_answered(&self, request: &Message) -> bool {
+        self.server_of(request).is_some_and(|server| !server.awaits_final())
+    }
+
     fn server_of(&self, message: &Message) -> Option<&Server<O>> {
         let key = self.matcher.server(message).ok()?;
         self.servers.peek(*self.by_fingerprint.get(&key)?)

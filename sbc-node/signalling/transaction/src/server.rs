@@ -84,7 +84,7 @@ pub(super) struct Server<O> {
 }
 
 impl<O> Server<O> {
-    fn awaits_final(&self) -> bool {
+    pub(super) fn awaits_final(&self) -> bool {
         match self.machine {
             Machine::Invite(state) => state.awaits_final(),
             Machine::NonInvite(state) => state.awaits_final(),

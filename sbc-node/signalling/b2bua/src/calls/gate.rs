@@ -24,7 +24,7 @@ use crate::env::{Cx, Deferred, DeferredMessage, GroupState, Location};
 use crate::in_dialog::commit;
 use crate::net::Flow;
 use crate::sip::{Message, Method};
-use crate::takeover::hand_over::{SENDER_WAITS, group_of, leaves_to_next_holder};
+use crate::takeover::hand_over::{SENDER_WAITS, group_of, is_unrepeatable, leaves_to_next_holder};
 use crate::transaction::ClientId;
 use crate::view::{CallView, CallViews};
 
@@ -37,7 +37,11 @@ pub fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     if !must_wait(cx, flow, message) {
         return !is_here && leaves_to_next_holder(cx, flow, message);
     }
-    defer_message(cx, flow, message);
+    // This retransmission has crossed our response. The next node would take it for a new request.
+    let is_outdated = is_unrepeatable(message) && cx.env.txn.is_answered(message);
+    if !is_outdated {
+        defer_message(cx, flow, message);
+    }
     true
 }
 

@@ -108,12 +108,16 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
     }
 }
 
-/// The exchange of an unanswered request that takes effect each time it arrives, such as a DTMF digit. Its sender
-/// would retransmit it, and the next node would pass it on as a new request.
+/// Whether a request takes effect each time it arrives, as a DTMF digit does.
+pub(crate) fn is_unrepeatable(request: &Message) -> bool {
+    matches!(request.method(), Some(Method::Info | Method::Message))
+}
+
+/// The exchange of such a request that has no response yet. Its sender would retransmit it, and the next node would
+/// pass it on as a new request.
 fn unrepeatable_request(call: CallView<'_>) -> Option<u16> {
     let found = call.exchanges.iter().find(|exchange| {
-        let method = exchange.pending.as_ref().and_then(|pending| pending.request.method());
-        matches!(method, Some(Method::Info | Method::Message))
+        exchange.pending.as_ref().is_some_and(|pending| is_unrepeatable(&pending.request))
     });
     found.map(|exchange| exchange.number)
 }

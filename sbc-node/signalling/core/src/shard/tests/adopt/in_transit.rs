@@ -87,6 +87,23 @@ fn a_request_over_a_connection_follows_its_call_to_the_next_node() {
 }
 
 #[test]
+fn the_retransmission_of_an_answered_info_does_not_follow_its_call() {
+    let (mut old, call) = call_in_cluster();
+    let info = a_says(&mut old, &call, "INFO", 102, "");
+    old.expect(Who::B, "INFO");
+    old.core.hand_over(old.now, &mut old.anchor, &[FLOATING], HandOverRound::Last);
+    old.says(Who::A, &info);
+    old.expect(Who::A, "200");
+    a_says(&mut old, &call, "INFO", 103, "");
+    lose_call(&mut old);
+    let seq = |data: &bytes::Bytes| {
+        parse(data.clone(), &Default::default()).unwrap().cseq().unwrap().number
+    };
+    let passed_on: Vec<u32> = old.elsewhere.iter().map(|(_, _, data)| seq(data)).collect();
+    assert_eq!(passed_on, [103]);
+}
+
+#[test]
 fn after_a_reset_only_a_bye_waits_for_long_until_its_address_is_back() {
     for (method, is_reset, away_ms, is_passed_on) in [
         ("INFO", true, 1_000, true),
