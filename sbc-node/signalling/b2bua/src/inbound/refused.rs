@@ -102,9 +102,9 @@ pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: 
     report(cx, flow, message, &Answered { status: 407, data }, |cx| {
         let phones = users_trunk(cx, flow).map_or("", |trunk| trunk.name());
         format!(
-            "it was asked for a password, as a phone of the trunk {phones}, and has not answered. If it \
-             is a carrier or a PBX, add it to the `sources` of its trunk. A phone may lack a password, \
-             or fail at a challenge that offers SHA-256"
+            "it is not registered, and was asked for a password as a phone of the trunk {phones}. If it \
+             is a carrier or a PBX, add it to the `sources` of its trunk. A phone that does not answer \
+             may lack a password, or fail at a challenge that offers SHA-256"
         )
     });
 }
@@ -112,7 +112,8 @@ pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: 
 /// Withdraws the report of [`challenged`]: the caller has answered the challenge, so it is a phone.
 pub(crate) fn challenge_answered(cx: &Cx<'_>, flow: &Flow, message: &Message) {
     let Some(guard) = &cx.env.config.guard else { return };
-    if message.method() == Some(&Method::Invite) && !guard.is_users(cx.now, flow) {
+    // Also for a known phone: its registration may have succeeded since the challenge.
+    if message.method() == Some(&Method::Invite) {
         guard.withdraw_refusal(cx.now, flow.remote.ip(), identity(message, 407));
     }
 }

@@ -148,7 +148,11 @@ fn repeated_wrong_passwords_are_reported_once_and_all_counted() {
 
 #[test]
 fn a_phone_that_answers_its_challenge_counts_as_refused_only_if_it_is_forbidden() {
-    for (user, expected) in [("bob", &[(407, 0)][..]), ("eve", &[(407, 0), (403, 1)][..])] {
+    for (user, registers_meanwhile, expected) in [
+        ("bob", false, &[(407, 0)][..]),
+        ("bob", true, &[(407, 0)][..]),
+        ("eve", false, &[(407, 0), (403, 1)][..]),
+    ] {
         let mut w = guarded(settings(true)).begin();
         let invite = |w: &mut World, cseq: u32, more: &str| {
             let branch = w.branch();
@@ -161,6 +165,10 @@ fn a_phone_that_answers_its_challenge_counts_as_refused_only_if_it_is_forbidden(
         };
         invite(&mut w, 1, "");
         let challenge = w.expect(Who::B, "407");
+        if registers_meanwhile {
+            log_in(&mut w, "secret", str::to_owned);
+            w.expect(Who::B, "200");
+        }
         let mut answerer = challenged(&challenge, HeaderName::ProxyAuthenticate, "secret");
         let value = answerer.authorize("INVITE", "sip:4711@example.com", b"", "cn");
         invite(&mut w, 2, &format!("Proxy-Authorization: {value}\n"));
