@@ -37,8 +37,11 @@ pub fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     if !must_wait(cx, flow, message) {
         return !is_here && leaves_to_next_holder(cx, flow, message);
     }
-    // This retransmission has crossed our response. The next node would take it for a new request.
-    let is_outdated = is_unrepeatable(message) && cx.env.txn.is_answered(message);
+    // Such a datagram has crossed our response, and the next node would take it for a new request. Over a
+    // connection, a peer repeats a request only if the response is lost.
+    let is_outdated = is_unrepeatable(message)
+        && !flow.transport.is_reliable()
+        && cx.env.txn.is_answered(message);
     if !is_outdated {
         defer_message(cx, flow, message);
     }

@@ -431,7 +431,9 @@ fn a_planned_move_answers_an_info_or_message_that_the_other_side_has_probably_re
         ([0, FLOATING], HandOverRound::Last, &confirmed[..]),
         ([FLOATING; 2], HandOverRound::CutOff, &[]),
     ] {
-        let (mut w, call) = call_with(Settings { groups, ..settings(1) });
+        let mut settings = Settings { groups, ..settings(1) };
+        settings.calls.anchor_media = groups[0] != 0;
+        let (mut w, call) = call_with(settings);
         for (seq, method) in requests {
             a_says(&mut w, &call, method, seq, "");
             w.expect(Who::B, method);
