@@ -445,7 +445,7 @@ fn a_planned_move_answers_an_info_or_message_that_the_other_side_has_probably_re
         hand_over(&mut w, HandOverRound::Patient);
         w.nothing(Who::A);
         hand_over(&mut w, last);
-        let received = crate::shard::tests::hoster::received(&mut w, Who::A);
+        let received = crate::shard::tests::hoster::received(&w, Who::A);
         let mut answers: Vec<_> =
             received.iter().map(|it| (seq(it), it.status().unwrap())).collect();
         answers.retain(|(seq, _)| *seq > 101);
