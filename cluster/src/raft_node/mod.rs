@@ -280,7 +280,7 @@ pub(crate) struct RaftNode {
     /// The witnesses in the tables.
     witnesses: BTreeSet<NodeId>,
     witness_pause: Option<witness::Pause>,
-    /// As a leading witness: the highest index that a node had stored at the last tick.
+    /// As a leading witness: the highest index that a node had stored at the previous call of `hand_back`.
     furthest_node_log: u64,
     /// The commit index must be written to disk because the membership changed.
     conf_changed: bool,

@@ -158,8 +158,9 @@ impl RaftNode {
         kept
     }
 
-    /// Reports the calls of another node whose first write a snapshot has settled: the former tables did not
-    /// have them yet. A call without a row stays here, because its write may have been refused.
+    /// Reports as lost the calls that this node created and another node took over, if the snapshot covers both
+    /// steps. Such calls are missing from `owned`, the calls that this node had before the snapshot. A call that
+    /// has no row is not reported, because its first write may have been refused.
     pub(super) fn report_moved_since_first_write(
         &mut self,
         written: &[DialogKey],

@@ -37,8 +37,8 @@ pub fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     if !must_wait(cx, flow, message) {
         return !is_here && leaves_to_next_holder(cx, flow, message);
     }
-    // Such a datagram has crossed our response, and the next node would take it for a new request. Over a
-    // connection, a peer repeats a request only if the response is lost.
+    // Drop a UDP retransmission of an INFO or MESSAGE that we have already answered: the next node would forward it
+    // as a new request. Over TCP, a peer resends a request only if the response was lost, so that copy is kept.
     let is_outdated = is_unrepeatable(message)
         && !flow.transport.is_reliable()
         && cx.env.txn.is_answered(message);
