@@ -127,6 +127,8 @@ pub(crate) struct Relay {
     bypass: Option<Bypass>,
     /// Datagrams for steered ports that are in the batch, and not judged yet.
     arrived: Vec<Received>,
+    /// Copies of datagrams from the socket that must wait for earlier ones in the ring.
+    behind_ring: Vec<(Received, Box<[u8]>)>,
     transmits: Vec<Transmit>,
     /// Parallel to `transmits`.
     relayed: Vec<Relayed>,
@@ -171,6 +173,7 @@ impl Relay {
             internal_ports: SteeredPorts::default(),
             bypass: None,
             arrived: Vec::with_capacity(BATCH),
+            behind_ring: Vec::new(),
             transmits: Vec::with_capacity(BATCH),
             relayed: Vec::with_capacity(BATCH),
             made: None,
@@ -276,13 +279,32 @@ impl Relay {
                 None => self.receive(now, event.token, batch),
             }
         }
-        // It returns to the ring behind the last of its datagrams in the socket.
-        if !more_waits && self.bypass.as_mut().is_some_and(Bypass::clear_earned) {
+        self.judge_behind_ring(now, batch);
+        // A flow returns to the ring behind the last of its datagrams in the socket.
+        if !more_waits && self.bypass.as_mut().is_some_and(|bypass| bypass.clear_earned(now)) {
             for family in 0..STEERED.len() {
                 self.receive_steered(now, family, batch);
             }
+            self.judge_behind_ring(now, batch);
         }
         self.send(batch);
+    }
+
+    /// Reads the ring again, and then judges the datagrams that have waited for it. If the thread was preempted
+    /// after its first read, a flow may have filled the ring and gone on in the socket.
+    fn judge_behind_ring(&mut self, now: Instant, batch: &mut Batch) {
+        if self.behind_ring.is_empty() {
+            return;
+        }
+        self.receive_from_ring(now, batch);
+        for (received, data) in std::mem::take(&mut self.behind_ring) {
+            if batch.is_full() {
+                self.judge_arrived(now, batch);
+                self.send(batch);
+            }
+            self.arrived.extend(batch.put(&data).map(|(slot, _)| Received { slot, ..received }));
+        }
+        self.judge_arrived(now, batch);
     }
 
     /// Receives the packets that have bypassed the stack.
@@ -344,13 +366,20 @@ impl Relay {
             };
             self.arrived.extend(slots.filter_map(|slot| batch.received(slot)));
             if let Some(bypass) = self.bypass.as_mut().filter(|bypass| bypass.is_in_use()) {
-                for received in &self.arrived {
-                    if let Some((dst, device)) = received.to.zip(batch.device(received.slot))
-                        && let Some(token) = self.steered_ports.get(dst)
-                    {
-                        bypass.delivered(now, token, Tuple { src: received.from, dst }, device);
+                self.arrived.retain(|received| {
+                    let Some((dst, device)) = received.to.zip(batch.device(received.slot)) else {
+                        return true;
+                    };
+                    let Some(token) = self.steered_ports.get(dst) else { return true };
+                    let flow = Tuple { src: received.from, dst };
+                    bypass.delivered(now, token, flow, device);
+                    let may_overtake = bypass.may_be_in_ring(now, token, flow);
+                    if may_overtake {
+                        let data = batch.payload(received.slot, received.len).unwrap_or_default();
+                        self.behind_ring.push((*received, data.into()));
                     }
-                }
+                    !may_overtake
+                });
             }
             self.judge_arrived(now, batch);
             if !more {

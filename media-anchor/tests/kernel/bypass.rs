@@ -415,6 +415,22 @@ fn packets_wait_in_order_for_a_thread_that_hangs() {
 }
 
 #[test]
+fn packets_stay_in_order_if_their_clearance_ends_while_the_thread_is_preempted() {
+    let Some(mut bed) = Bed::new("packets_stay_in_order", V4) else { return };
+    // On a busy machine the clearance may end before the first packet.
+    bed.until("the burst has begun in the ring and ended in the socket", |bed| {
+        bed.until_bypassed();
+        let before = bed.settled_totals().bypassed_in;
+        // The share of a flow is 128 long packets.
+        let sent = bed.while_preempted(|bed| Vec::from_iter((0..200).map(|_| bed.send(A, 1_400))));
+        for packet in sent {
+            assert_eq!(receive(&bed.peers[B]).0, packet);
+        }
+        (1..200).contains(&(bed.settled_totals().bypassed_in - before))
+    });
+}
+
+#[test]
 fn a_flood_from_the_peer_is_bounded_by_the_share_of_its_port() {
     for (len, share) in [(20, 1_024), (1_400, 128)] {
         let Some(mut bed) = Bed::new("a_flood_from_the_peer", V4) else { return };

@@ -193,6 +193,11 @@ impl Bypass {
         }
     }
 
+    /// Whether the ring may contain earlier packets of a flow, which have arrived since it was read in this round.
+    pub(super) fn may_be_in_ring(&mut self, now: Instant, token: Token, flow: Tuple) -> bool {
+        peer(&mut self.slots, token).is_some_and(|peer| peer.was_cleared_before(now, flow))
+    }
+
     /// Notes that the ring had a damaged packet for a port.
     pub(super) fn damaged(&mut self, token: Token) {
         if let Some(entry) = peer(&mut self.slots, token).and_then(Peer::damaged) {
@@ -201,7 +206,7 @@ impl Bypass {
     }
 
     /// Gives the kernel the clearances that were earned. Returns whether there was any.
-    pub(super) fn clear_earned(&mut self) -> bool {
+    pub(super) fn clear_earned(&mut self, now: Instant) -> bool {
         let mut has_cleared = false;
         for (token, entry) in self.earned.drain(..) {
             let Some(peer) = peer(&mut self.slots, token) else { continue };
@@ -213,6 +218,7 @@ impl Bypass {
                 }
                 Some(_) | None => {}
             }
+            peer.cleared_at = now;
             self.intake.clear(entry.flow, entry.device, entry.until);
             has_cleared = true;
         }

@@ -51,12 +51,14 @@ pub(super) struct Peer {
     exit: Option<Exit>,
     ask_at: Instant,
     pub(super) entry: Option<Entry>,
+    /// The start of the round in which the kernel got `entry`.
+    pub(super) cleared_at: Instant,
     damaged: u8,
 }
 
 impl Peer {
     pub(super) fn new(now: Instant) -> Peer {
-        Peer { exit: None, ask_at: now, entry: None, damaged: 0 }
+        Peer { exit: None, ask_at: now, entry: None, cleared_at: now, damaged: 0 }
     }
 
     /// Once a datagram to the peer has taken the stack, all later ones do until the next echo. So a
@@ -107,6 +109,12 @@ impl Peer {
     pub(super) fn end(&mut self) -> Option<Entry> {
         self.exit = None;
         self.entry.take()
+    }
+
+    /// Whether a flow had a clearance at the start of this round. For a flow that was cleared during the round, the
+    /// datagrams in the socket are the earlier ones.
+    pub(super) fn was_cleared_before(&self, now: Instant, flow: Tuple) -> bool {
+        self.cleared_at < now && self.entry.is_some_and(|it| it.flow == flow && now < it.until)
     }
 
     /// Counts a damaged packet. Returns the clearance that this ends.

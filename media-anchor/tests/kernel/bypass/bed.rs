@@ -1,14 +1,16 @@
 //! One call through an anchor with the eBPF relay, whose stream stays in userspace.
 
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use media_anchor::config::{BypassMode, Config, Sound};
 use media_anchor::kernel::KernelMode;
 use media_anchor::offload::{
     Copies, Firewall, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, MediaPorts, Offload,
+    Tuple,
 };
 use media_anchor::{
     DropReason, EventSink, Handle, InterfaceId, MediaAnchor, Protection, SessionId, Side, SideSpec,
@@ -73,6 +75,46 @@ pub(crate) struct Bed {
 struct Gate {
     lock: Mutex<()>,
     waiting: AtomicUsize,
+    /// If set, the thread passes the gate once, when it next finds its ring empty.
+    follows_ring: AtomicBool,
+}
+
+impl Gate {
+    fn pass(&self) {
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        drop(self.lock.lock());
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// An intake that leads its thread through the gate.
+struct Gated(Box<dyn Intake>, Arc<Gate>);
+
+impl AsFd for Gated {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Intake for Gated {
+    fn clear(&mut self, flow: Tuple, device: u32, until: Instant) {
+        self.0.clear(flow, device, until);
+    }
+
+    fn forget(&mut self, flow: Tuple, device: u32) {
+        self.0.forget(flow, device);
+    }
+
+    fn take(&mut self, read: &mut dyn FnMut(&[u8])) {
+        let mut is_empty = true;
+        self.0.take(&mut |packet| {
+            is_empty = false;
+            read(packet);
+        });
+        if is_empty && self.1.follows_ring.swap(false, Ordering::SeqCst) {
+            self.1.pass();
+        }
+    }
 }
 
 /// The changes of flows that have not reached the kernel.
@@ -83,7 +125,7 @@ struct Held {
 }
 
 /// A kernel relay that installs no flow before it is released.
-struct Slow(Box<dyn Offload>, Arc<Mutex<Held>>);
+struct Slow(Box<dyn Offload>, Arc<Mutex<Held>>, Arc<Gate>);
 
 impl Offload for Slow {
     fn name(&self) -> &'static str {
@@ -95,7 +137,9 @@ impl Offload for Slow {
     }
 
     fn intakes(&mut self, threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
-        Ok(self.0.intakes(threads).expect("the intake works wherever the eBPF relay does"))
+        let intakes =
+            self.0.intakes(threads).expect("the intake works wherever the eBPF relay does");
+        Ok(intakes.into_iter().map(|intake| Box::new(Gated(intake, self.2.clone())) as _).collect())
     }
 
     fn firewall(&self) -> Option<Arc<dyn Firewall>> {
@@ -147,7 +191,7 @@ impl Bed {
         let peers = [net.a.udp(ips[2]), net.b.udp(ips[3])];
         let (gate, held) = (Arc::<Gate>::default(), Arc::<Mutex<Held>>::default());
         let anchor = net.sbc.run(|| {
-            let offload = Slow(opened(KernelMode::Ebpf, test)?.0, held.clone());
+            let offload = Slow(opened(KernelMode::Ebpf, test)?.0, held.clone(), gate.clone());
             let mut config = Config::new(vec![interface(0, ips[0]), interface(1, ips[1])]);
             config.bypass = mode;
             config.free_bind = true;
@@ -155,11 +199,7 @@ impl Bed {
             Some(MediaAnchor::start(config, Some(Box::new(offload))).expect("starts"))
         })?;
         let passed = gate.clone();
-        let wake = move || {
-            passed.waiting.fetch_add(1, Ordering::SeqCst);
-            drop(passed.lock.lock());
-            passed.waiting.fetch_sub(1, Ordering::SeqCst);
-        };
+        let wake = move || passed.pass();
         let mut handle = anchor.handle(0, &EventSink::new(64, Arc::new(wake)).0);
         let to = net.sbc.run(|| {
             handle.open(ID, None).expect("opens");
@@ -275,6 +315,17 @@ impl Bed {
         self.handle.remote(id, 0, Side::A, &remote, true).expect("takes it");
         let packet = [0x80, 8, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9, 0];
         caller.send_to(&packet, local.expect("binds").rtp).expect("sends");
+        self.until("the thread hangs", |_| gate.waiting.load(Ordering::SeqCst) > 0);
+        body(self)
+    }
+
+    /// Runs `body` while the relay thread stands still between the reads of its ring and of its socket.
+    pub(super) fn while_preempted<T>(&mut self, body: impl FnOnce(&mut Bed) -> T) -> T {
+        let gate = self.gate.clone();
+        let _closed = gate.lock.lock();
+        gate.follows_ring.store(true, Ordering::SeqCst);
+        // A stranger has no clearance, so its datagram makes the socket readable.
+        self.net.a.udp("10.1.0.2:0").send_to(b"stray", self.to[0]).expect("sends");
         self.until("the thread hangs", |_| gate.waiting.load(Ordering::SeqCst) > 0);
         body(self)
     }
