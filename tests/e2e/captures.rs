@@ -122,8 +122,11 @@ fn assert_intact(pcap: &Pcap, dir: &Path) {
     assert_eq!((directions, streams.len()), (expected.map(str::to_owned).into(), 8));
     for (stream, packets) in &streams {
         let ([from, to], _) = stream;
-        let is_next = |pair: &[(u16, Vec<u8>)]| pair[0].0.wrapping_add(1) == pair[1].0;
-        assert!(packets.windows(2).all(is_next), "{stream:?} has a gap");
+        let numbers = Vec::from_iter(packets.iter().map(|(number, _)| *number));
+        let is_jump = |[before, after]: &&[u16; 2]| before.wrapping_add(1) != *after;
+        let jumps = Vec::from_iter(numbers.array_windows().filter(is_jump));
+        let (file, first, last) = (pcap.file.display(), numbers[0], numbers[numbers.len() - 1]);
+        assert!(jumps.is_empty(), "{stream:?} of {file}, {first} to {last}, jumps at {jumps:?}");
         assert!(packets.iter().all(|(_, payload)| payload.len() == 160), "{stream:?} lacks audio");
         let file = dir.join("stream.al");
         let audio: Vec<u8> = packets.iter().flat_map(|(_, payload)| payload).copied().collect();
