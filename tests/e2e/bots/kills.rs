@@ -261,7 +261,8 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
     let bot = stage.server.next();
     assert_eq!(parameters(&bot)["summary"], "Invoice 17");
     wait_echo(&briefed, CALLEE_HZ);
-    briefed.handset.state().tone_hz = None;
+    // The silence is sent in packets, or the media timeout would end the briefing on a slow machine.
+    briefed.handset.state().tone_hz = Some(0);
     let beep = json!({ "by": "machine_end_beep" });
     wait_for("the beep", LONG, || bot.events("answered").contains(&beep).then_some(()));
 
@@ -274,6 +275,9 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
     let pausing = stage.call(33, &[&format!(r#"<Play digits="1"/><Pause length="5"/>{CONNECT}"#)]);
 
     stage.three.kill(holder);
+    // Only the next node can echo this tone. It begins now, because the echo delay of an overloaded node keeps growing.
+    let mut echoed = [held, cold, warm, moved, streaming, dialling, pausing, fetching, loading];
+    echoed.iter().for_each(|caller| caller.handset.state().tone_hz = Some(ECHO_HZ));
     talk(&mut joining, &mut joined);
     // The document of 34, and the files of 36 and 37.
     (0..3).for_each(|_| stage.webhook.replies(CONNECT, &stage.clip));
@@ -293,12 +297,12 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
         person.gone();
     }
     assert_eq!(bots["24"].first("hold")["held"], true);
+    let [held, ..] = &mut echoed;
     held.offer("sendrecv");
     held.expect(200);
 
-    let echoed = [cold, warm, held, moved, streaming, dialling, pausing, fetching, loading];
-    echoed.iter().for_each(|caller| caller.handset.state().tone_hz = Some(ECHO_HZ));
-    echoed.iter().for_each(|caller| caller.handset.wait_heard(0, ECHO_HZ));
+    let heard = echoed.each_ref().map(|caller| caller.handset.frames().len());
+    echoed.iter().zip(heard).for_each(|(caller, from)| caller.handset.wait_heard(from, ECHO_HZ));
     saying.handset.wait_hears(RINGING_HZ);
     playing.handset.wait_hears(RINGING_HZ);
     talk(&mut bridged, &mut bridged_person);
