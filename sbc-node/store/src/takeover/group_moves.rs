@@ -17,7 +17,10 @@ use sbc_contract::HandOverRound;
 
 /// The longest wait for calls with an exchange or a look-up under way. It covers the default
 /// `commit-wait` and one repeated 2xx.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The wait for calls once a cloud has moved their address: a commit can still end, but no message of
+/// a peer arrives.
+const CLOUD_PATIENCE: Duration = Duration::from_millis(25);
 /// The longest wait for the shards in each of the last two steps.
 const STEP_WITHIN: Duration = Duration::from_secs(1);
 /// The time that the next holder gets to probe and take the addresses and to adopt the calls, before their
@@ -35,6 +38,32 @@ pub(super) enum Tenure {
     /// No node holds it, or this node has no lease.
     Vacant,
     Elsewhere,
+}
+
+/// Whether the peers still reach this node while it hands a group over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeReachability {
+    Reachable,
+    MovedByCloud,
+    LinkLost,
+}
+
+impl NodeReachability {
+    fn patience(self) -> Duration {
+        match self {
+            NodeReachability::Reachable => PATIENCE,
+            NodeReachability::MovedByCloud => CLOUD_PATIENCE,
+            // Without a link, no exchange that is under way can end.
+            NodeReachability::LinkLost => Duration::ZERO,
+        }
+    }
+
+    fn last_round(self) -> HandOverRound {
+        match self {
+            NodeReachability::Reachable => HandOverRound::Last,
+            NodeReachability::MovedByCloud | NodeReachability::LinkLost => HandOverRound::CutOff,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,14 +134,13 @@ impl GroupMoves {
     }
 
     /// `answer` is the shards' combined answer to the last command that expects one, once all have
-    /// replied. `patience` applies to groups that begin to leave now. It is below [`PATIENCE`] if the peers no
-    /// longer reach this node.
+    /// replied.
     pub(super) fn handle(
         &mut self,
         now: Instant,
         tenures: &BTreeMap<u32, Tenure>,
         answer: Option<usize>,
-        patience: Duration,
+        reachability: NodeReachability,
     ) {
         for (group, tenure) in tenures {
             self.follow(now, *group, *tenure);
@@ -125,15 +153,13 @@ impl GroupMoves {
         }
         let patient = Step::HandOver(HandOverRound::Patient);
         let next = match self.step {
-            None => (patient, now + patience),
+            None => (patient, now + reachability.patience()),
             Some((_, until)) if answer.is_none() && now < until => return,
             Some((step, until)) if step == patient && answer != Some(0) && now < until => {
                 (patient, until)
             }
             Some((Step::HandOver(HandOverRound::Patient), _)) => {
-                let round =
-                    if patience < PATIENCE { HandOverRound::CutOff } else { HandOverRound::Last };
-                (Step::HandOver(round), now + STEP_WITHIN)
+                (Step::HandOver(reachability.last_round()), now + STEP_WITHIN)
             }
             Some((Step::HandOver(_), _)) => (Step::Disconnect, now + STEP_WITHIN),
             Some((Step::Disconnect, _)) => {
@@ -245,7 +271,12 @@ mod tests {
         }
 
         fn see(&mut self, tenures: [Tenure; 2], answer: Option<usize>) -> Vec<GroupCommand> {
-            self.moves.handle(self.now, &(1..).zip(tenures).collect(), answer, PATIENCE);
+            self.moves.handle(
+                self.now,
+                &(1..).zip(tenures).collect(),
+                answer,
+                NodeReachability::Reachable,
+            );
             std::iter::from_fn(|| self.moves.poll()).collect()
         }
     }
@@ -291,7 +322,12 @@ mod tests {
     fn the_shards_learn_that_their_peers_no_longer_reach_them() {
         let mut b = Bench::new();
         for round in [Patient, CutOff] {
-            b.moves.handle(b.now, &[(1, Asked), (2, Held)].into(), Some(1), Duration::ZERO);
+            b.moves.handle(
+                b.now,
+                &[(1, Asked), (2, Held)].into(),
+                Some(1),
+                NodeReachability::LinkLost,
+            );
             assert_eq!(b.moves.poll(), Some(GroupCommand::HandOver(vec![1], round)));
         }
     }

@@ -16,14 +16,11 @@ use super::addresses::{Addresses, Goal};
 use super::conflicts::Conflicts;
 use super::contract::{Host, Output, Settings};
 use super::drain::Holding;
-use super::group_moves::{GroupCommand, GroupMoves, PATIENCE, Tenure};
+use super::group_moves::{GroupCommand, GroupMoves, NodeReachability, Tenure};
 use super::step::Step;
 
 /// The shortest time between two steps of a hand-over.
 const MOVE_STEP: Duration = Duration::from_millis(5);
-/// The wait for calls once a cloud has moved their address: a commit can still end, but no message of
-/// a peer arrives.
-const CLOUD_PATIENCE: Duration = Duration::from_millis(25);
 /// The longest time for which a node with a lease pauses the calls of a group that no node can put on a device.
 /// Then they run again, so that their timeouts end them.
 const VACANT_MAX: Duration = Duration::from_secs(30);
@@ -88,15 +85,14 @@ impl Groups {
         };
         let mut tenures = self.groups.iter().map(tenure).collect();
         self.limit_vacancies(step, &mut tenures);
-        let patience = match (step.status.is_link_lost, step.facts.has_cloud) {
-            // Without a link, no exchange that is under way can end.
-            (true, _) => Duration::ZERO,
-            (false, true) => CLOUD_PATIENCE,
-            (false, false) => PATIENCE,
+        let reachability = match (step.status.is_link_lost, step.facts.has_cloud) {
+            (true, _) => NodeReachability::LinkLost,
+            (false, true) => NodeReachability::MovedByCloud,
+            (false, false) => NodeReachability::Reachable,
         };
         let answer = if step.now >= self.next_at { self.answer.take() } else { None };
         self.moves.note_epoch(step.facts.epoch);
-        self.moves.handle(step.now, &tenures, answer, patience);
+        self.moves.handle(step.now, &tenures, answer, reachability);
         while let Some(command) = self.moves.poll() {
             self.carry_out(step, command);
         }
