@@ -24,7 +24,9 @@ use crate::env::{Cx, Deferred, DeferredMessage, GroupState, Location};
 use crate::in_dialog::commit;
 use crate::net::Flow;
 use crate::sip::{Message, Method};
-use crate::takeover::hand_over::{SENDER_WAITS, group_of, is_unrepeatable, leaves_to_next_holder};
+use crate::takeover::hand_over::{
+    SENDER_WAITS, group_of, is_non_idempotent, leaves_to_next_holder,
+};
 use crate::transaction::ClientId;
 use crate::view::{CallView, CallViews};
 
@@ -39,7 +41,7 @@ pub fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     }
     // Drop a UDP retransmission of an INFO or MESSAGE that we have already answered: the next node would forward it
     // as a new request. Over TCP, a peer resends a request only if the response was lost, so that copy is kept.
-    let is_outdated = is_unrepeatable(message)
+    let is_outdated = is_non_idempotent(message)
         && !flow.transport.is_reliable()
         && cx.env.txn.is_answered(message);
     if !is_outdated {

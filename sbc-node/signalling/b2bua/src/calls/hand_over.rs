@@ -62,8 +62,8 @@ impl CallTable {
             match next_step(cx, call, round) {
                 Step::Stay => break,
                 Step::Wait => return false,
-                Step::Confirm(number) => {
-                    self.with(cx, key, |call, cx| call.bridge().confirm_early(cx, number))
+                Step::AnswerLocally(number) => {
+                    self.with(cx, key, |call, cx| call.bridge().answer_locally(cx, number))
                 }
                 Step::Pause => {
                     if self.with(cx, key, write_ringing) == Some(true) {

@@ -56,7 +56,7 @@ impl Bridge<'_> {
     }
 
     /// Answers an INFO or MESSAGE that has been passed on, before the other side does.
-    pub(crate) fn confirm_early(&mut self, cx: &mut Cx<'_>, number: u16) {
+    pub(crate) fn answer_locally(&mut self, cx: &mut Cx<'_>, number: u16) {
         let Some(mut exchange) = self.exchanges.take(number) else { return };
         if let Some(pending) = exchange.pending.take() {
             // RFC 3428 §4: 202 does not claim that the message was delivered.

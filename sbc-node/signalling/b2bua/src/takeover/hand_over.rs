@@ -33,7 +33,7 @@ pub(crate) enum Step {
     /// An exchange is under way that no record can describe.
     Wait,
     /// Answer the INFO or MESSAGE of this exchange without waiting for the other side.
-    Confirm(u16),
+    AnswerLocally(u16),
     /// Write the ringing call, and pause it.
     Pause,
     /// Cancel this attempt, which cannot move. Others can.
@@ -88,10 +88,10 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
     match call.phase {
         // Not after a cut: the other side may lack the request, and only its sender can repeat it.
         _ if round == HandOverRound::Last
-            && let Some(number) = unrepeatable_request(call)
+            && let Some(number) = pending_non_idempotent(call)
             && moves() =>
         {
-            Step::Confirm(number)
+            Step::AnswerLocally(number)
         }
         Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
         // Only this node has the DTMF digits that the BYE waits for.
@@ -109,15 +109,15 @@ pub(crate) fn next_step(cx: &Cx<'_>, call: CallView<'_>, round: HandOverRound) -
 }
 
 /// Whether a request takes effect each time it arrives, as a DTMF digit does.
-pub(crate) fn is_unrepeatable(request: &Message) -> bool {
+pub(crate) fn is_non_idempotent(request: &Message) -> bool {
     matches!(request.method(), Some(Method::Info | Method::Message))
 }
 
 /// The exchange of such a request that has no response yet. Its sender would retransmit it, and the next node would
 /// pass it on as a new request.
-fn unrepeatable_request(call: CallView<'_>) -> Option<u16> {
+fn pending_non_idempotent(call: CallView<'_>) -> Option<u16> {
     let found = call.exchanges.iter().find(|exchange| {
-        exchange.pending.as_ref().is_some_and(|pending| is_unrepeatable(&pending.request))
+        exchange.pending.as_ref().is_some_and(|pending| is_non_idempotent(&pending.request))
     });
     found.map(|exchange| exchange.number)
 }

@@ -33,7 +33,7 @@ fn node(number: u8) -> World {
 
 impl World {
     /// One round of the hand-over. Returns the number of calls that need another.
-    fn hand_over(&mut self, round: HandOverRound) -> usize {
+    pub(super) fn hand_over(&mut self, round: HandOverRound) -> usize {
         let waiting = self.core.hand_over(self.now, &mut self.anchor, &[GROUP], round);
         self.input(Input::Tick);
         waiting

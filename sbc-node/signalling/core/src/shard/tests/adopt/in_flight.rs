@@ -411,24 +411,21 @@ fn a_send_error_at_a_floating_address_does_not_end_a_bye() {
 fn a_planned_move_waits_for_a_request_and_for_our_bye() {
     for method in ["INFO", "BYE"] {
         let (mut w, call) = call_with(settings(1));
-        let waiting = |w: &mut World| {
-            w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], HandOverRound::Patient)
-        };
         a_says(&mut w, &call, method, 102, "");
         let request = w.expect(Who::B, method);
-        assert_eq!(waiting(&mut w), 1);
+        assert_eq!(w.hand_over(HandOverRound::Patient), 1);
         w.answer(Who::B, &request, 200, "", "");
-        assert_eq!(waiting(&mut w), 0);
+        assert_eq!(w.hand_over(HandOverRound::Patient), 0);
     }
 }
 
 #[test]
 fn a_planned_move_answers_an_info_or_message_that_the_other_side_has_probably_received() {
     let requests = [(102, "INFO"), (103, "INFO"), (104, "MESSAGE")];
-    let confirmed = [(102, 200), (103, 200), (104, 202)];
+    let answered = [(102, 200), (103, 200), (104, 202)];
     for (groups, last, expected) in [
-        ([FLOATING; 2], HandOverRound::Last, &confirmed[..]),
-        ([0, FLOATING], HandOverRound::Last, &confirmed[..]),
+        ([FLOATING; 2], HandOverRound::Last, &answered[..]),
+        ([0, FLOATING], HandOverRound::Last, &answered[..]),
         ([FLOATING; 2], HandOverRound::CutOff, &[]),
     ] {
         let mut settings = Settings { groups, ..settings(1) };
@@ -438,13 +435,9 @@ fn a_planned_move_answers_an_info_or_message_that_the_other_side_has_probably_re
             a_says(&mut w, &call, method, seq, "");
             w.expect(Who::B, method);
         }
-        let hand_over = |w: &mut World, round| {
-            w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], round);
-            w.input(Input::Tick);
-        };
-        hand_over(&mut w, HandOverRound::Patient);
+        w.hand_over(HandOverRound::Patient);
         w.nothing(Who::A);
-        hand_over(&mut w, last);
+        w.hand_over(last);
         let received = crate::shard::tests::hoster::received(&w, Who::A);
         let mut answers: Vec<_> =
             received.iter().map(|it| (seq(it), it.status().unwrap())).collect();
