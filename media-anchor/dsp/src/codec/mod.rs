@@ -3,6 +3,7 @@
 pub(crate) mod amr;
 mod conceal;
 mod g711;
+mod g722;
 mod g729;
 mod opus;
 mod silence;
@@ -11,7 +12,6 @@ mod tests;
 
 use std::fmt;
 
-use audio_codec::g722::{G722Decoder, G722Encoder};
 use media_types::{AmrBand, AmrFormat, AudioCodec, PacketTime};
 
 pub use self::amr::{load_amr, mode_request};
@@ -30,8 +30,6 @@ const RECEIVED_MS_MAX: usize = 240;
 const SENT_MS_MAX: usize = PacketTime::MAX_MS as usize;
 /// The longest loss that is concealed. Every decoder has faded to silence by then.
 pub(crate) const CONCEALED_MS_MAX: u32 = 120;
-/// The samples by which the filters of G.722's encoder and decoder delay the audio.
-const G722_DELAY: usize = 22;
 
 /// The duration of a payload at the codec's RTP clock. Nothing is decoded.
 pub fn packet_ticks(codec: AudioCodec, payload: &[u8]) -> Result<u32, PayloadError> {
@@ -73,9 +71,14 @@ pub(crate) fn best_rate(codec: AudioCodec) -> Rate {
     }
 }
 
-/// The sample rate at which a codec runs if the caller uses `rate`. Only Opus has a choice.
-fn own_rate(codec: AudioCodec, rate: Rate) -> Rate {
+/// The sample rate at which an encoder runs if the caller uses `rate`. Only Opus has a choice.
+fn encoder_rate(codec: AudioCodec, rate: Rate) -> Rate {
     if codec == AudioCodec::Opus { rate } else { best_rate(codec) }
+}
+
+/// The sample rate at which a decoder runs. G.722 at 8 kHz decodes only its lower band.
+fn decoder_rate(codec: AudioCodec, rate: Rate) -> Rate {
+    if codec == AudioCodec::G722 { rate } else { encoder_rate(codec, rate) }
 }
 
 /// Changes the rate of samples, with a buffer for them at the codec's own rate.
@@ -101,7 +104,7 @@ pub struct Decoder {
 
 enum Decoding {
     G711(Law, Concealer),
-    G722(Box<G722Decoder>, Concealer),
+    G722(Box<g722::Decoder>, Concealer),
     G729(g729::Decoder),
     Opus(opus::Decoder),
     Amr(amr::Decoder),
@@ -113,12 +116,14 @@ impl Decoder {
         let state = match codec {
             AudioCodec::Pcmu => Decoding::G711(Law::Mu, Concealer::new(Rate::Narrow)),
             AudioCodec::Pcma => Decoding::G711(Law::A, Concealer::new(Rate::Narrow)),
-            AudioCodec::G722 => Decoding::G722(Box::default(), Concealer::new(Rate::Wide)),
+            AudioCodec::G722 => {
+                Decoding::G722(Box::new(g722::Decoder::new(rate)), Concealer::new(rate))
+            }
             AudioCodec::G729 => Decoding::G729(g729::Decoder::default()),
             AudioCodec::Opus => Decoding::Opus(opus::Decoder::new(rate)),
             AudioCodec::Amr(format) => Decoding::Amr(amr::Decoder::new(format)),
         };
-        Decoder { codec, rate, state, change: RateChange::between(own_rate(codec, rate), rate) }
+        Decoder { codec, rate, state, change: RateChange::between(decoder_rate(codec, rate), rate) }
     }
 
     pub fn codec(&self) -> AudioCodec {
@@ -159,7 +164,7 @@ impl Decoder {
         samples: &mut Vec<i16>,
         fill: impl FnOnce(&mut Decoding, &mut [i16]) -> Result<(), PayloadError>,
     ) -> Result<(), PayloadError> {
-        let count = own_rate(self.codec, self.rate).samples_in(ticks, self.codec.clock_hz());
+        let count = decoder_rate(self.codec, self.rate).samples_in(ticks, self.codec.clock_hz());
         let Some(change) = &mut self.change else {
             return append(samples, count, |room| fill(&mut self.state, room));
         };
@@ -191,7 +196,7 @@ impl Decoding {
                 Ok(())
             }
             Decoding::G722(decoder, concealer) => {
-                decoder.decode_frame_into(payload, samples).map_err(|_| PayloadError::Length)?;
+                decoder.decode(payload, samples);
                 concealer.receive(samples);
                 Ok(())
             }
@@ -211,15 +216,7 @@ impl Decoding {
             }
             Decoding::G722(decoder, concealer) => {
                 concealer.conceal(samples, &[]);
-                // G.722 Appendix III: encoding the concealed audio brings the decoder near to the
-                // state that the sender's encoder has.
-                let mut recent = concealer.recent(G722_DELAY);
-                let mut payload = Vec::new();
-                Encoder::new(AudioCodec::G722, Rate::Wide).encode(&recent, &mut payload);
-                **decoder = G722Decoder::default();
-                decoder
-                    .decode_frame_into(&payload, &mut recent)
-                    .map_err(|_| PayloadError::Length)?;
+                decoder.resume_after(concealer.recent(decoder.delay()));
                 Ok(())
             }
             Decoding::G729(decoder) => decoder.conceal(samples),
@@ -239,7 +236,7 @@ pub struct Encoder {
 
 enum Encoding {
     G711(Law),
-    G722(Box<G722Encoder>),
+    G722(Box<g722::Encoder>),
     G729(g729::Encoder),
     Opus(opus::Encoder),
     Amr(amr::Encoder),
@@ -269,7 +266,7 @@ impl Encoder {
             AudioCodec::Opus => Encoding::Opus(opus::Encoder::new(rate, content)),
             AudioCodec::Amr(format) => Encoding::Amr(amr::Encoder::new(format)),
         };
-        Encoder { codec, rate, state, change: RateChange::between(rate, own_rate(codec, rate)) }
+        Encoder { codec, rate, state, change: RateChange::between(rate, encoder_rate(codec, rate)) }
     }
 
     /// The samples of a payload are a multiple of this number: 10 ms for G.729 and Opus, 20 ms for AMR.
@@ -302,16 +299,7 @@ impl Encoder {
         };
         match &mut self.state {
             Encoding::G711(law) => law.encode(samples, payload),
-            Encoding::G722(encoder) => {
-                let start = payload.len();
-                payload.resize(start + samples.len() / 2, 0);
-                let encoded = audio_codec::Encoder::encode_into(
-                    &mut **encoder,
-                    samples,
-                    &mut payload[start..],
-                );
-                debug_assert!(encoded.is_ok(), "two samples make one byte");
-            }
+            Encoding::G722(encoder) => encoder.encode(samples, payload),
             Encoding::G729(encoder) => encoder.encode(samples, payload),
             Encoding::Opus(encoder) => encoder.encode(samples, payload),
             Encoding::Amr(encoder) => encoder.encode(samples, payload),
