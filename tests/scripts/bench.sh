@@ -9,10 +9,10 @@ export SBC_BIN
 SBC_BIN=$(realpath "$1")
 for bench in ${BENCHES:-sbc-core:message sbc-core:instructions sbc-core:transaction sbc-core:routing sbc-core:guard \
     sbc-core:registrar sbc-node:cdr sbc-node:policy media-crypto:handshake media-anchor:relay media-anchor:kernel \
-    media-anchor:srtp media-anchor:services media-dsp:quality sbc-history:search sbc-cluster:replication sbc-tests:signalling \
-    sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers sbc-tests:copies sbc-tests:configuration \
-    sbc-tests:import sbc-tests:capacity sbc-tests:overload sbc-tests:bots sbc-tests:queues sbc-tests:witness \
-    sbc-tests:cells sbc-prepaid:calls}; do
+    media-anchor:srtp media-anchor:services media-dsp:codecs media-dsp:quality sbc-history:search \
+    sbc-cluster:replication sbc-tests:signalling sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers \
+    sbc-tests:copies sbc-tests:configuration sbc-tests:import sbc-tests:capacity sbc-tests:overload sbc-tests:bots \
+    sbc-tests:queues sbc-tests:witness sbc-tests:cells sbc-prepaid:calls}; do
     echo
     echo "== $bench"
     if [ "$bench" = media-dsp:quality ]; then

@@ -29,8 +29,8 @@ PROMPTS = ["demo-congrats", "demo-instruct", "demo-echotest", "demo-moreinfo", "
 SECONDS = 10
 PACKET_MS = 20
 FRAME = 160
-PAIRS = [("opus", "PCMA"), ("PCMA", "opus"), ("PCMA", "G722"), ("AMR", "PCMA"), ("PCMA", "AMR"),
-         ("AMR-WB", "PCMA"), ("PCMA", "AMR-WB")]
+PAIRS = [("opus", "PCMA"), ("PCMA", "opus"), ("G722", "PCMA"), ("PCMA", "G722"), ("AMR", "PCMA"),
+         ("PCMA", "AMR"), ("AMR-WB", "PCMA"), ("PCMA", "AMR-WB")]
 # The share of lost packets, the share of those that the next one overtakes, and the jitter in ms.
 PATHS = {
     "clean": (0, 0, 0),
