@@ -99,7 +99,8 @@ fn any_bytes_give_the_same_samples_as_in_audio_codec_also_at_full_scale() {
     let mut noise = Vec::new();
     Noise::default().fill(-6.0, 20_000, &mut noise);
     let square = [[i16::MAX; 40], [i16::MIN; 40]].concat().repeat(100);
-    // That decoder begins with a scale of 0. The first byte leaves no trace of it but in the filter.
+    // The decoder of `audio-codec` starts with a scale factor of 0 instead of 32. After a first byte of 0xff both
+    // decoders have the same state, and only their first samples differ.
     let mut payload = vec![0xff];
     payload.extend(noise.iter().map(|sample| sample.to_le_bytes()[0]));
     payload.extend((0..=u8::MAX).flat_map(|code| [code; 200]));
@@ -144,7 +145,8 @@ mod vectors {
         fn the_zeros_give_the_same_estimates(
             period in vec(prop_oneof![-MAX..=MAX, -1..=1_i16, Just(MAX), Just(-MAX)], 1..20),
         ) {
-            let mut vector = sse2::Zeros::default(); let mut plain = scalar::Zeros::default();
+            let mut vector = sse2::Zeros::default();
+            let mut plain = scalar::Zeros::default();
             for difference in period.into_iter().cycle().take(3_000) {
                 prop_assert_eq!(vector.adapt(difference), plain.adapt(difference));
             }
