@@ -181,7 +181,9 @@ impl MediaAnchor {
                 .with_internal(internal)?
                 .with_bypass(bypasses.next())?
                 .with_helpers(queues.for_relay(index), anchor.recorders.clone(), services.clone());
-            anchor.spawn(format!("media-{index}"), move || relay.run())?;
+            let services = services.clone();
+            let report_load = move |percent| services.relay_loads[index].set(percent);
+            anchor.spawn(format!("media-{index}"), move || relay.run(report_load))?;
         }
         drop(changes);
         if let Some(offload) = offload {

@@ -585,8 +585,8 @@ impl Handle {
         }
     }
 
-    /// Whether another call may be transcoded: the workers were busy for at most 80 % of the last
-    /// second, and fewer than `transcode_max` sessions transcode.
+    /// Whether another call may be transcoded: the workers and the relay threads were each busy for
+    /// at most 80 % of the last second, and fewer than `transcode_max` sessions transcode.
     pub fn can_transcode(&self) -> bool {
         self.shared.services.can_transcode()
     }

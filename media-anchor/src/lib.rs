@@ -14,7 +14,7 @@
 //! driver.rs      the thread that talks to the kernel
 //! standby.rs     kernel flows for the calls of other nodes
 //! relay/         the relay thread: epoll, sockets, the bypass of the network stack, clock
-//! workers.rs     the threads that run codecs
+//! workers.rs     the threads that run codecs; worker_share.rs: the choice of one; load_meter.rs: their load
 //! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, processing
 //! record/        the threads that write recordings
 //! capture_mask/  removes DTMF and audio from captured packets
@@ -46,6 +46,7 @@ mod ids;
 pub mod kernel;
 mod latch;
 mod links;
+mod load_meter;
 pub mod offload;
 mod policy;
 mod port_pair;
@@ -62,6 +63,7 @@ mod shared;
 mod standby;
 mod stats;
 mod steer;
+mod worker_share;
 mod workers;
 
 /// Entry points for fuzzing. The product does not use them.

@@ -15,8 +15,9 @@ use media_types::RecordingFault;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::{Config, Sounds};
+use crate::worker_share::WorkerShares;
 
-/// Above this load of the workers, no further call is transcoded.
+/// Above this mean load of the workers or of the relay threads, no further call is transcoded.
 const LOAD_MAX_PERCENT: u64 = 80;
 
 const FAULTS: [RecordingFault; 4] = [
@@ -33,6 +34,8 @@ pub struct ServiceTotals {
     pub transcoded_sessions: u64,
     /// The share of the last second in which the workers were busy, on average.
     pub worker_load_percent: u64,
+    /// The share of the last second in which the relay threads were busy, on average.
+    pub relay_load_percent: u64,
     /// Packets that were dropped because their worker was behind.
     pub worker_drops: u64,
     /// Packets that could not be transcoded: unknown type, wrong length, damaged.
@@ -163,7 +166,10 @@ impl Room {
 pub(crate) struct Services {
     pub(crate) counts: Counts,
     /// The load of each worker, in percent.
-    pub(crate) loads: Vec<Count>,
+    pub(crate) worker_loads: Vec<Count>,
+    /// The load of each relay thread, in percent. These threads run the light codecs.
+    pub(crate) relay_loads: Vec<Count>,
+    pub(crate) shares: WorkerShares,
     pub(crate) fax_program: Option<Vec<OsString>>,
     sounds: ArcSwap<Sounds>,
     directory: ArcSwapOption<PathBuf>,
@@ -175,9 +181,15 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn new(config: &Config) -> Services {
-        let loads = (0..config.workers.max(1)).map(|_| Count::default()).collect();
-        let fax_program = config.fax_program.clone();
-        let services = Services { loads, fax_program, ..Services::default() };
+        let workers = config.workers.max(1);
+        let loads = |threads| (0..threads).map(|_| Count::default()).collect();
+        let services = Services {
+            worker_loads: loads(workers),
+            relay_loads: loads(config.relay_threads.max(1)),
+            shares: WorkerShares::new(workers),
+            fax_program: config.fax_program.clone(),
+            ..Services::default()
+        };
         services.update(config);
         services
     }
@@ -205,7 +217,8 @@ impl Services {
 
     pub(crate) fn can_transcode(&self) -> bool {
         let max = self.transcode_max.load(Relaxed) as u64;
-        self.counts.transcoded_sessions.get() < max && self.load_percent() <= LOAD_MAX_PERCENT
+        let load = mean(&self.worker_loads).max(mean(&self.relay_loads));
+        self.counts.transcoded_sessions.get() < max && load <= LOAD_MAX_PERCENT
     }
 
     pub(crate) fn can_record(&self) -> bool {
@@ -245,17 +258,13 @@ impl Services {
         }
     }
 
-    fn load_percent(&self) -> u64 {
-        let sum: u64 = self.loads.iter().map(Count::get).sum();
-        sum / self.loads.len().max(1) as u64
-    }
-
     pub(crate) fn totals(&self) -> ServiceTotals {
         let counts = &self.counts;
         let fault = self.fault();
         ServiceTotals {
             transcoded_sessions: counts.transcoded_sessions.get(),
-            worker_load_percent: self.load_percent(),
+            worker_load_percent: mean(&self.worker_loads),
+            relay_load_percent: mean(&self.relay_loads),
             worker_drops: counts.worker_drops.get(),
             bad_payloads: counts.bad_payloads.get(),
             clock_jumps: counts.clock_jumps.get(),
@@ -277,4 +286,8 @@ impl Services {
             recording_problem: fault.as_ref().map(|seen| seen.problem.clone()),
         }
     }
+}
+
+fn mean(loads: &[Count]) -> u64 {
+    loads.iter().map(Count::get).sum::<u64>() / loads.len().max(1) as u64
 }

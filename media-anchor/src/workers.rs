@@ -1,12 +1,14 @@
 //! The threads that run codecs. A relay thread hands them packets and never waits for them.
 //!
 //! All packets of one direction of a stream go to the same worker, so they keep their order.
+//! `worker_share.rs` chooses that worker.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
 use crate::engine::{Done, Job};
+use crate::load_meter::{LOAD_PERIOD, LoadMeter};
 use crate::services::Services;
 
 /// Maximum number of batches that wait for a worker. A relay thread sends one per wake-up.
@@ -14,9 +16,6 @@ const BATCHES_MAX: usize = 256;
 
 /// A packet that has waited this long would come too late for its receiver.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-
-/// The period over which the load is measured.
-const LOAD_PERIOD: Duration = Duration::from_secs(1);
 
 /// Added to the workers' nice value: a relay thread gets three times their share of a busy core.
 const NICENESS: i32 = 5;
@@ -44,8 +43,7 @@ impl Queues {
 
     /// Collects a job until the next `flush`.
     pub(crate) fn push(&mut self, job: Job) {
-        let index = job.spread() % self.queues.len().max(1);
-        if let Some((_, jobs)) = self.queues.get_mut(index) {
+        if let Some((_, jobs)) = self.queues.get_mut(job.worker) {
             jobs.push(job);
         }
     }
@@ -76,7 +74,7 @@ pub(crate) struct Worker {
 pub(crate) fn workers(services: &Arc<Services>) -> (Queues, Vec<Worker>) {
     let mut queues = Queues::default();
     let mut workers = Vec::new();
-    for index in 0..services.loads.len() {
+    for index in 0..services.worker_loads.len() {
         let (sender, queue) = sync_channel(BATCHES_MAX);
         queues.queues.push((sender, Vec::new()));
         workers.push(Worker { index, queue, services: services.clone() });
@@ -89,9 +87,7 @@ impl Worker {
     /// the given index.
     pub(crate) fn run(self, hand_back: impl Fn(usize, Vec<Done>)) {
         lower_priority();
-        let mut since = Instant::now();
-        // The busy time includes time in which other threads had the core, because that time is not
-        // available for codecs either.
+        let mut meter = LoadMeter::new(Instant::now());
         let mut busy = Duration::ZERO;
         loop {
             match self.queue.recv_timeout(LOAD_PERIOD) {
@@ -103,11 +99,8 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            let period = since.elapsed();
-            if period >= LOAD_PERIOD {
-                let percent = std::mem::take(&mut busy).as_micros() * 100 / period.as_micros();
-                self.services.loads[self.index].set(u64::try_from(percent).unwrap_or(100));
-                since += period;
+            if let Some(percent) = meter.read(Instant::now(), busy) {
+                self.services.worker_loads[self.index].set(percent);
             }
         }
     }
@@ -129,14 +122,18 @@ mod tests {
     use crate::config::Config;
 
     fn services(workers: usize) -> Arc<Services> {
-        Arc::new(Services::new(&Config { workers, ..Config::new(Vec::new()) }))
+        Arc::new(Services::new(&Config {
+            workers,
+            relay_threads: workers,
+            ..Config::new(Vec::new())
+        }))
     }
 
     #[test]
     fn a_full_queue_returns_its_jobs_at_once() {
         let (mut queues, _workers) = workers(&services(1));
         for nth in 0..=BATCHES_MAX {
-            queues.push(Job::example(Instant::now(), 1));
+            queues.push(Job::example(Instant::now()));
             assert_eq!(queues.flush().len(), usize::from(nth == BATCHES_MAX));
         }
     }
@@ -144,24 +141,19 @@ mod tests {
     #[test]
     fn a_packet_that_has_waited_too_long_is_not_converted() {
         let now = Instant::now();
-        assert!(work(Job::example(now - WAIT_MAX * 2, 1)).is_late());
-        assert!(!work(Job::example(now + Duration::from_secs(3_600), 1)).is_late());
-    }
-
-    #[test]
-    fn consecutive_sessions_spread_over_workers() {
-        let (mut queues, _workers) = workers(&services(4));
-        (0..400).for_each(|session| queues.push(Job::example(Instant::now(), session)));
-        assert!(queues.queues.iter().all(|(_, jobs)| (80..120).contains(&jobs.len())));
+        assert!(work(Job::example(now - WAIT_MAX * 2)).is_late());
+        assert!(!work(Job::example(now + Duration::from_secs(3_600))).is_late());
     }
 
     #[test]
     fn no_call_is_converted_above_a_mean_load_of_80_percent() {
         let services = services(2);
-        services.loads[0].set(100);
-        for (load, can_transcode) in [(60, true), (62, false)] {
-            services.loads[1].set(load);
-            assert_eq!(services.can_transcode(), can_transcode);
+        for loads in [&services.worker_loads, &services.relay_loads] {
+            loads[0].set(100);
+            for (load, can_transcode) in [(62, false), (60, true)] {
+                loads[1].set(load);
+                assert_eq!(services.can_transcode(), can_transcode);
+            }
         }
     }
 }

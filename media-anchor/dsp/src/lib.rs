@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `codec` | payloads to samples and back |
+//! | `resample`, `fir` | samples at another rate, and the filters for that |
 //! | `reorder_buffer` | late and reordered packets back in order |
 //! | `transcode` | one direction of a stream from one codec to another |
 //! | `dtmf` | DTMF as RFC 4733 events and as in-band tones |
@@ -15,6 +16,7 @@
 
 mod codec;
 mod dtmf;
+mod fir;
 mod library;
 mod mos;
 mod packet;
@@ -27,7 +29,7 @@ mod transcode;
 
 pub use codec::{
     Decoder, Encoder, OpusSettings, SilenceDetector, change_law, load_amr, mode_request,
-    packet_ticks,
+    packet_ticks, silent_byte,
 };
 pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader, ProbedAudio, Segments, ToneProbe};
 pub use library::library_function;

@@ -46,6 +46,13 @@ pub(crate) fn to_sample(value: f64) -> i16 {
     (value + 0.5_f64.copysign(value)) as i16
 }
 
+/// The nearest sample to an integer.
+#[cfg(any(test, not(target_arch = "x86_64")))]
+#[expect(clippy::cast_possible_truncation, reason = "the value is clamped")]
+pub(crate) fn saturated(value: i32) -> i16 {
+    value.clamp(i16::MIN.into(), i16::MAX.into()) as i16
+}
+
 /// A value in the precision of filters.
 #[expect(clippy::cast_possible_truncation, reason = "24 bits are enough for audio of 16")]
 pub(crate) fn to_single(value: f64) -> f32 {

@@ -33,6 +33,11 @@ impl Engine {
             if let Some(bound) = &to.bound {
                 sends_by(bound.rtp_token);
             }
+            if let Some(work) = &stream.work {
+                prefetch(&**work);
+                to.source.prefetch();
+                from.source.prefetch();
+            }
         }
         for &(stream, side) in &streams {
             let srtp = |side| stream.side(side).secure.as_ref()?.rtp.srtp.as_ref();
@@ -42,6 +47,10 @@ impl Engine {
             if let Some(srtp) = srtp(side.other()) {
                 srtp.sender.prefetch();
             }
+            stream.work.iter().for_each(|work| work.prefetch_lanes());
+        }
+        for &(stream, side) in &streams {
+            stream.work.iter().for_each(|work| work.prefetch_transcoder(side));
         }
     }
 }

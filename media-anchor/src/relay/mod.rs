@@ -32,6 +32,7 @@ use crate::engine::{At, Bound, Command, Engine, Output, TICK, Token, Verdict};
 use crate::events::Sinks;
 use crate::ids::{Component, SessionId, rtcp_of};
 use crate::kernel::silenced;
+use crate::load_meter::LoadMeter;
 use crate::offload::{FlowChange, Tuple};
 use crate::port_socket;
 use crate::record::Recorders;
@@ -144,6 +145,8 @@ pub(crate) struct Relay {
     /// The queue to the kernel driver, if there is one.
     driver: Option<std::sync::mpsc::Sender<Vec<FlowChange>>>,
     coalesce: Duration,
+    /// The time that the thread has waited for input or rested, since its start.
+    idle: Duration,
     flow_changes: Vec<FlowChange>,
 }
 
@@ -186,6 +189,7 @@ impl Relay {
             sinks: Sinks::default(),
             driver,
             coalesce,
+            idle: Duration::ZERO,
             flow_changes: Vec::new(),
         })
     }
@@ -208,8 +212,10 @@ impl Relay {
         Ok(Relay { bypass, ..self })
     }
 
-    /// Runs until a `Stop` message arrives.
-    pub(crate) fn run(mut self) {
+    /// Runs until a `Stop` message arrives. Reports the thread's load in percent every second.
+    pub(crate) fn run(mut self, report_load: impl Fn(u64)) {
+        let began = Instant::now();
+        let mut meter = LoadMeter::new(began);
         let mut events = Events::new(EVENTS);
         let mut batch = Batch::new(BATCH);
         let mut next_tick = Instant::now() + TICK;
@@ -220,6 +226,9 @@ impl Relay {
                 self.engine.tick(now);
                 self.sinks.retry();
                 self.gateways.tick(now);
+                if let Some(percent) = meter.read(now, (now - began).saturating_sub(self.idle)) {
+                    report_load(percent);
+                }
                 next_tick = now + TICK;
             }
             self.engine.pace(now);
@@ -234,7 +243,9 @@ impl Relay {
                 Drained::All => {
                     self.outputs();
                     // A packet also waits for the timer, which is late, and for the rest of its batch.
+                    let rest_began = Instant::now();
                     std::thread::sleep(self.coalesce * 3 / 4);
+                    self.idle += rest_began.elapsed();
                 }
             }
             self.counts.wakes += 1;
@@ -246,11 +257,13 @@ impl Relay {
     fn drain(&mut self, events: &mut Events, batch: &mut Batch, idle_for: Duration) -> Drained {
         let mut timeout = self.mailbox.sleep(idle_for);
         for round in 0..ROUNDS {
+            let wait_began = (!timeout.is_zero()).then(Instant::now);
             if let Err(error) = self.poller.wait(events, Some(timeout)) {
                 tracing::error!(%error, "media relay cannot poll its sockets");
             }
             self.mailbox.awake();
             let now = Instant::now();
+            self.idle += wait_began.map_or(Duration::ZERO, |began| now - began);
             // Read messages first, so that no packet overtakes an earlier command.
             if self.messages(now) {
                 return Drained::Stop;
@@ -298,10 +311,7 @@ impl Relay {
         }
         self.receive_from_ring(now, batch);
         for (received, data) in std::mem::take(&mut self.behind_ring) {
-            if batch.is_full() {
-                self.judge_arrived(now, batch);
-                self.send(batch);
-            }
+            self.make_room(now, batch);
             self.arrived.extend(batch.put(&data).map(|(slot, _)| Received { slot, ..received }));
         }
         self.judge_arrived(now, batch);
@@ -313,10 +323,7 @@ impl Relay {
         bypass.obey_firewall(now);
         let silenced = silenced(now);
         for _ in 0..RING_PACKETS {
-            if batch.is_full() {
-                self.judge_arrived(now, batch);
-                self.send(batch);
-            }
+            self.make_room(now, batch);
             let taken = self.bypass.as_mut().and_then(|bypass| bypass.receive(batch, &silenced));
             match taken {
                 None => break,
@@ -335,6 +342,14 @@ impl Relay {
             }
         }
         self.judge_arrived(now, batch);
+    }
+
+    /// Judges and sends the datagrams of a full batch.
+    fn make_room(&mut self, now: Instant, batch: &mut Batch) {
+        if batch.is_full() {
+            self.judge_arrived(now, batch);
+            self.send(batch);
+        }
     }
 
     /// Receives one datagram from a port's own socket.

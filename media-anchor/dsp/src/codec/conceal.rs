@@ -61,8 +61,10 @@ impl Concealer {
     }
 
     fn remember(&mut self, samples: &[i16]) {
+        let len_max = self.rate.samples(HISTORY_MS);
+        let samples = &samples[samples.len().saturating_sub(len_max)..];
+        self.history.drain(..(self.history.len() + samples.len()).saturating_sub(len_max));
         self.history.extend_from_slice(samples);
-        self.history.drain(..self.history.len().saturating_sub(self.rate.samples(HISTORY_MS)));
     }
 }
 

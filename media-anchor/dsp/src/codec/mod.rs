@@ -45,6 +45,11 @@ pub fn packet_ticks(codec: AudioCodec, payload: &[u8]) -> Result<u32, PayloadErr
     u32::try_from(ticks).map_err(|_| PayloadError::Length)
 }
 
+/// The byte that is one tick of silence for a decoder in any state; `None` if the codec has frames.
+pub fn silent_byte(codec: AudioCodec) -> Option<u8> {
+    if codec == AudioCodec::G722 { Some(g722::SILENCE) } else { Law::of(codec).map(Law::silence) }
+}
+
 /// Whether the sender pauses after a payload, which may then be shorter than its packet time
 /// (RFC 3551 §4.5.6).
 pub(crate) fn ends_talkspurt(codec: AudioCodec, payload: &[u8]) -> bool {
@@ -71,6 +76,24 @@ pub(crate) fn best_rate(codec: AudioCodec) -> Rate {
     }
 }
 
+/// The CPU time of a codec for 20 ms of audio, in microseconds on a core of 2 GHz (`benches/codecs.rs`).
+pub(crate) struct Cost {
+    pub(crate) decoding: u32,
+    pub(crate) encoding: u32,
+}
+
+pub(crate) fn cost(codec: AudioCodec) -> Cost {
+    let (decoding, encoding) = match codec {
+        AudioCodec::Pcmu | AudioCodec::Pcma => (0, 0),
+        AudioCodec::G722 => (3, 7),
+        AudioCodec::G729 => (12, 50),
+        AudioCodec::Opus => (15, 65),
+        AudioCodec::Amr(AmrFormat { band: AmrBand::Narrow, .. }) => (30, 100),
+        AudioCodec::Amr(AmrFormat { band: AmrBand::Wide, .. }) => (65, 310),
+    };
+    Cost { decoding, encoding }
+}
+
 /// The sample rate at which an encoder runs if the caller uses `rate`. Only Opus has a choice.
 fn encoder_rate(codec: AudioCodec, rate: Rate) -> Rate {
     if codec == AudioCodec::Opus { rate } else { best_rate(codec) }
@@ -81,17 +104,8 @@ fn decoder_rate(codec: AudioCodec, rate: Rate) -> Rate {
     if codec == AudioCodec::G722 { rate } else { encoder_rate(codec, rate) }
 }
 
-/// Changes the rate of samples, with a buffer for them at the codec's own rate.
-struct RateChange {
-    resampler: Resampler,
-    own: Vec<i16>,
-}
-
-impl RateChange {
-    fn between(from: Rate, to: Rate) -> Option<RateChange> {
-        (from != to)
-            .then(|| RateChange { resampler: Resampler::new(from.hz(), to.hz()), own: Vec::new() })
-    }
+fn resampler(from: Rate, to: Rate) -> Option<Box<Resampler>> {
+    (from != to).then(|| Box::new(Resampler::new(from.hz(), to.hz())))
 }
 
 /// Decodes the payloads of one stream, in their order.
@@ -99,7 +113,7 @@ pub struct Decoder {
     codec: AudioCodec,
     rate: Rate,
     state: Decoding,
-    change: Option<RateChange>,
+    resampler: Option<Box<Resampler>>,
 }
 
 enum Decoding {
@@ -123,7 +137,7 @@ impl Decoder {
             AudioCodec::Opus => Decoding::Opus(opus::Decoder::new(rate)),
             AudioCodec::Amr(format) => Decoding::Amr(amr::Decoder::new(format)),
         };
-        Decoder { codec, rate, state, change: RateChange::between(decoder_rate(codec, rate), rate) }
+        Decoder { codec, rate, state, resampler: resampler(decoder_rate(codec, rate), rate) }
     }
 
     pub fn codec(&self) -> AudioCodec {
@@ -165,12 +179,12 @@ impl Decoder {
         fill: impl FnOnce(&mut Decoding, &mut [i16]) -> Result<(), PayloadError>,
     ) -> Result<(), PayloadError> {
         let count = decoder_rate(self.codec, self.rate).samples_in(ticks, self.codec.clock_hz());
-        let Some(change) = &mut self.change else {
+        let Some(resampler) = &mut self.resampler else {
             return append(samples, count, |room| fill(&mut self.state, room));
         };
-        change.own.clear();
-        append(&mut change.own, count, |room| fill(&mut self.state, room))?;
-        change.resampler.resample(&change.own, samples);
+        let mut own = vec![0; count];
+        fill(&mut self.state, &mut own)?;
+        resampler.resample(&own, samples);
         Ok(())
     }
 }
@@ -231,7 +245,7 @@ pub struct Encoder {
     codec: AudioCodec,
     rate: Rate,
     state: Encoding,
-    change: Option<RateChange>,
+    resampler: Option<Box<Resampler>>,
 }
 
 enum Encoding {
@@ -266,7 +280,7 @@ impl Encoder {
             AudioCodec::Opus => Encoding::Opus(opus::Encoder::new(rate, content)),
             AudioCodec::Amr(format) => Encoding::Amr(amr::Encoder::new(format)),
         };
-        Encoder { codec, rate, state, change: RateChange::between(rate, encoder_rate(codec, rate)) }
+        Encoder { codec, rate, state, resampler: resampler(rate, encoder_rate(codec, rate)) }
     }
 
     /// The samples of a payload are a multiple of this number: 10 ms for G.729 and Opus, 20 ms for AMR.
@@ -289,11 +303,11 @@ impl Encoder {
     pub fn encode(&mut self, samples: &[i16], payload: &mut Vec<u8>) {
         debug_assert!(samples.len().is_multiple_of(self.step()));
         debug_assert!(samples.len() <= self.rate.samples(SENT_MS_MAX));
-        let samples = match &mut self.change {
-            Some(change) => {
-                change.own.clear();
-                change.resampler.resample(samples, &mut change.own);
-                &change.own
+        let mut resampled = Vec::new();
+        let samples = match &mut self.resampler {
+            Some(resampler) => {
+                resampler.resample(samples, &mut resampled);
+                &resampled
             }
             None => samples,
         };

@@ -11,6 +11,7 @@ mod timestamp;
 use std::fmt;
 
 use media_types::Transcoding;
+use smallvec::SmallVec;
 
 use self::clock::SenderClock;
 use self::numbering::{Numbering, Order};
@@ -25,6 +26,9 @@ use crate::signal::{Noise, Rate};
 
 /// A timestamp further than this from the expected one is a jump of the sender's clock.
 const CLOCK_JUMP_S: i64 = 10;
+/// The most packets that one loss is replaced with: 120 ms in packets of 5 ms. A sender of tiny packets could
+/// otherwise make the SBC send hundreds for each of its own.
+const CONCEALED_PACKETS_MAX: u16 = 24;
 
 /// One result of a received packet.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,9 +52,9 @@ pub struct Transcoder {
     noise: Noise,
     /// The receiver's last [`mode_request`](crate::mode_request).
     mode_request: u8,
-    /// Buffers for the packet at hand.
+    /// The samples of the packet at hand. No buffer is kept for the next packet: in 20 ms it would leave the
+    /// processor's caches, whereas the allocator returns memory that was just in use.
     samples: Vec<i16>,
-    payload: Vec<u8>,
 }
 
 /// The state for one SSRC.
@@ -223,7 +227,6 @@ impl Transcoder {
             noise: Noise::default(),
             mode_request: u8::MAX,
             samples: Vec::new(),
-            payload: Vec::new(),
         }
     }
 
@@ -259,6 +262,7 @@ impl Transcoder {
             None => self.comfort_noise(&mut source, header, payload, &mut out),
         };
         self.source = Some(source);
+        self.samples = Vec::new();
         result
     }
 
@@ -301,7 +305,7 @@ impl Transcoder {
             source.numbering.is_unchanged() && self.transcodings.can_copy(transcoding, payload);
         if order == Order::Late {
             if copies {
-                self.copy(source, transcoding, header, payload, out);
+                Self::copy(source, transcoding, header, payload, out);
             }
             return Ok(());
         }
@@ -345,7 +349,7 @@ impl Transcoder {
         let header = Header { timestamp: header.timestamp.wrapping_add(filled), ..header };
         codecs.advance(header, ticks - filled);
         match frame_bytes {
-            _ if copies => self.copy(source, transcoding, header, payload, out),
+            _ if copies => Self::copy(source, transcoding, header, payload, out),
             Some(bytes) => self.cut(source, &mut codecs, header, payload, bytes, out),
             None => self.encode(source, &mut codecs, header, is_last, out),
         }
@@ -355,17 +359,15 @@ impl Transcoder {
 
     /// Sends a payload that needs no encoder.
     fn copy(
-        &mut self,
         source: &mut Source,
         Transcoding { from, to }: Transcoding,
         header: Header,
         payload: &[u8],
         out: &mut dyn FnMut(Transcoded<'_>),
     ) {
-        self.payload.clear();
-        self.payload.extend_from_slice(payload);
-        change_law(from.codec, to.codec, &mut self.payload);
-        out(Transcoded::Packet(source.header(header, to.payload_type), &self.payload));
+        let mut payload = SmallVec::<u8, 320>::from(payload);
+        change_law(from.codec, to.codec, &mut payload);
+        out(Transcoded::Packet(source.header(header, to.payload_type), &payload));
     }
 
     /// Sends substitutes for the `lost` packets before a packet, under their sequence numbers. The
@@ -384,7 +386,8 @@ impl Transcoder {
         let count = missing.checked_div(ticks).and_then(|count| u16::try_from(count).ok());
         let count = count.unwrap_or(0);
         // A gap that the lost packets do not fill includes a pause of the sender, or DTMF.
-        let is_loss = (1..=lost).contains(&count) && missing.is_multiple_of(ticks);
+        let is_loss =
+            (1..=lost.min(CONCEALED_PACKETS_MAX)).contains(&count) && missing.is_multiple_of(ticks);
         if !is_loss || missing > CONCEALED_MS_MAX * (codecs.clock_hz() / 1_000) {
             return codecs.decoder.skip(missing);
         }
@@ -461,23 +464,24 @@ impl Transcoder {
     ) {
         let rate = codecs.rate;
         let waited = rate.ticks_in(codecs.waiting.len(), codecs.clock_hz());
-        codecs.waiting.extend_from_slice(&self.samples);
+        let mut samples = std::mem::take(&mut self.samples);
+        samples.splice(..0, std::mem::take(&mut codecs.waiting));
         codecs.encoder.request_mode(self.mode_request);
         let step = codecs.encoder.step();
-        let size = self.transcodings.packet_len(codecs.waiting.len(), rate.samples(10), step);
+        let size = self.transcodings.packet_len(samples.len(), rate.samples(10), step);
         let unit = if is_last { step } else { size };
-        let sent = codecs.waiting.len() / unit * unit;
+        let sent = samples.len() / unit * unit;
         let ticks = rate.ticks_in(size, codecs.transcoding.to.codec.clock_hz());
-        if sent < codecs.waiting.len() {
+        if sent < samples.len() {
             source.numbering.depart(header);
         }
         let headers = source.headers(codecs, header, waited, sent.div_ceil(size), ticks);
-        for (header, samples) in headers.zip(codecs.waiting[..sent].chunks(size)) {
-            self.payload.clear();
-            codecs.encoder.encode(samples, &mut self.payload);
-            out(Transcoded::Packet(header, &self.payload));
+        for (header, samples) in headers.zip(samples[..sent].chunks(size)) {
+            let mut payload = Vec::new();
+            codecs.encoder.encode(samples, &mut payload);
+            out(Transcoded::Packet(header, &payload));
         }
-        codecs.waiting.drain(..sent);
+        codecs.waiting = samples[sent..].to_vec();
     }
 
     /// Sends the frames of a payload in packets of another length. `frame_bytes` last 10 ms.

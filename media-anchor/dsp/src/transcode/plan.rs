@@ -3,7 +3,10 @@
 use media_types::{AudioCodec, PacketTime, Transcoding};
 use smallvec::SmallVec;
 
-use crate::codec::{Law, OpusSettings, amr, ends_talkspurt, packet_ticks};
+use crate::codec::{Law, OpusSettings, amr, cost, ends_talkspurt, packet_ticks};
+
+/// The microseconds that a packet takes besides its codecs.
+const PACKET_COST: u32 = 3;
 
 /// The transcoding of one direction of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,9 +38,18 @@ pub enum Tones {
 }
 
 impl TranscodingPlan {
-    /// Whether all codecs are G.711, so that a packet costs less than handing it to another thread.
+    /// Whether a packet costs less than handing it to another thread and back. That holds for G.711 and G.722.
     pub fn is_light(&self) -> bool {
-        self.formats.iter().copied().all(is_g711)
+        let is_light =
+            |codec| matches!(codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722);
+        self.formats.iter().all(|it| is_light(it.from.codec) && is_light(it.to.codec))
+    }
+
+    /// An estimate of the CPU time for 20 ms of audio in the most expensive format, in microseconds. It serves to compare
+    /// streams with each other, and is too high for a stream whose packets are only copied, divided or joined.
+    pub fn cost(&self) -> u32 {
+        let codecs = |it: &Transcoding| cost(it.from.codec).decoding + cost(it.to.codec).encoding;
+        PACKET_COST + self.formats.iter().map(codecs).max().unwrap_or(0)
     }
 
     /// Whether a payload is audio whose result depends on the packets before it. Other packets can

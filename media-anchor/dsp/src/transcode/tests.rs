@@ -480,3 +480,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_gap_between_tiny_packets_is_not_filled_with_hundreds_of_packets() {
+    let packet = |nth: u16| {
+        let sequence = 961 * nth;
+        let header =
+            Header { payload_type: 8, sequence, timestamp: sequence.into(), ..Header::default() };
+        (header, vec![0xd5])
+    };
+    assert_eq!(converted(transcodings(Pcma, G722), &[0, 1, 2].map(packet)).len(), 3);
+}

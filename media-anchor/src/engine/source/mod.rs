@@ -18,6 +18,7 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
+use media_crypto::cache::prefetch;
 use media_dsp::Header;
 use media_types::Renumbering;
 
@@ -79,6 +80,12 @@ impl Source {
             self.pace.set_clock(clock_hz);
         }
         self.seed = seed;
+    }
+
+    /// Loads the state of a source that is ours into the processor's caches.
+    pub(super) fn prefetch(&self) {
+        self.ours.as_deref().into_iter().for_each(prefetch);
+        self.reported.as_deref().into_iter().for_each(prefetch);
     }
 
     pub(super) fn is_ours(&self) -> bool {

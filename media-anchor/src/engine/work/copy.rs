@@ -7,11 +7,9 @@ use media_types::{
 };
 use smallvec::SmallVec;
 
-use super::super::Output;
 use super::super::dtmf::EventTranslator;
 use super::context::StreamContext;
 use super::lane::{Input, Lane, Piece};
-use crate::links::SideId;
 use crate::rtp::{self, Packet};
 
 /// The lanes of copies have this bit in their number, which tells their results from an inlet's.
@@ -93,19 +91,12 @@ impl Copier {
         }
     }
 
-    fn enter(&self, context: &mut StreamContext, input: Input) {
-        let lane = match &self.lane {
-            Some(lane) if self.is_transcoding => lane,
-            Some(_) | None => return self.send(context, input.unchanged()),
+    fn enter(&mut self, context: &mut StreamContext, input: Input) {
+        let pieces = match &mut self.lane {
+            Some(lane) if self.is_transcoding => lane.run(context, self.side, input),
+            Some(_) | None => input.unchanged(),
         };
-        let side_id =
-            SideId { session: context.session.id, stream: context.index, side: self.side };
-        let job = lane.job(context.now, side_id, input);
-        if lane.transcodings.is_light() {
-            self.send(context, job.run().pieces);
-        } else {
-            context.outputs.push_back(Output::Job(job));
-        }
+        self.send(context, pieces);
     }
 
     /// Sends the results of a packet to the recorder.

@@ -12,11 +12,10 @@ use media_types::{
 };
 use smallvec::SmallVec;
 
-use super::super::{Output, dtmf};
+use super::super::dtmf;
 use super::context::StreamContext;
 use super::lane::{Input, Lane, Piece, Pieces, SortedInputs};
 use crate::events::Event;
-use crate::links::SideId;
 use crate::rtp::{self, Packet};
 use crate::stats::DropReason;
 
@@ -159,6 +158,10 @@ impl Inlet {
 
     fn has(&self, transcodings: &Option<TranscodingPlan>) -> bool {
         self.lane.as_ref().map(|lane| &lane.transcodings) == transcodings.as_ref()
+    }
+
+    pub(super) fn lane(&self) -> Option<&Lane> {
+        self.lane.as_deref()
     }
 
     pub(super) fn has_lane(&self, number: u32) -> bool {
@@ -351,18 +354,12 @@ impl Inlet {
 }
 
 /// Runs the jobs of a lane. The pieces of a worker's job come back later.
-fn run(lane: &Lane, context: &mut StreamContext, side: Side, ready: SortedInputs) -> Pieces {
-    let side_id = SideId { session: context.session.id, stream: context.index, side };
+fn run(lane: &mut Lane, context: &mut StreamContext, side: Side, ready: SortedInputs) -> Pieces {
     let mut pieces = Pieces::new();
     for sorted in ready {
         match sorted {
             Sorted::Next(input) | Sorted::AfterLoss(input) => {
-                let job = lane.job(context.now, side_id, input);
-                if lane.transcodings.is_light() {
-                    pieces.append(&mut job.run().pieces);
-                } else {
-                    context.outputs.push_back(Output::Job(job));
-                }
+                pieces.append(&mut lane.run(context, side, input));
             }
             Sorted::Late(Input::Removed(_)) => {}
             Sorted::Late(_) => pieces.push(Piece::Overtaken),

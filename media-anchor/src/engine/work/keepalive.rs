@@ -7,17 +7,13 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use media_dsp::{Header, Sound};
-use media_types::{AudioCodec, AudioFormat, Processing, Side, StreamKind};
+use media_dsp::{Header, Sound, silent_byte};
+use media_types::{AudioFormat, Processing, Side, StreamKind};
 
 use super::context::StreamContext;
 
 /// The first frames of an encoder that adapts are not yet silent for a decoder in another state.
 const SETTLED_MS: u64 = 200;
-
-/// The code of G.722 that lets a decoder in any state fade out. The codes of an encoder without input are silent only
-/// for a decoder in the same state.
-const G722_SILENCE: u8 = 0xff;
 
 static SILENCE: LazyLock<Option<Sound>> = LazyLock::new(|| Sound::from_tones("0/400").ok());
 
@@ -63,10 +59,9 @@ fn send_silence(context: &mut StreamContext, side: Side, to: &Processing) -> Opt
     let &AudioFormat { payload_type, codec } = to.formats.first()?;
     let (now, packet_ms) = (context.now, to.own_packet_ms());
     let ticks = codec.clock_hz() / 1_000 * u32::from(packet_ms);
-    let payload = if codec == AudioCodec::G722 {
-        Cow::Owned(vec![G722_SILENCE; ticks as usize])
-    } else {
-        SILENCE.as_ref()?.packet(codec, SETTLED_MS, packet_ms, false)?
+    let payload = match silent_byte(codec) {
+        Some(byte) => Cow::Owned(vec![byte; ticks as usize]),
+        None => SILENCE.as_ref()?.packet(codec, SETTLED_MS, packet_ms, false)?,
     };
     let timestamp = context.source(side)?.timestamp(now);
     let header = Header { marker: true, payload_type, timestamp, ..Header::default() };

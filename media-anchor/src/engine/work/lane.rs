@@ -5,23 +5,31 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use media_crypto::cache::prefetch;
 use media_dsp::{
     DtmfEvent, Header, ReorderBuffer, ReorderLimits, Sorted, Transcoded, Transcoder,
     TranscodingPlan,
 };
-use media_types::{AmrFormat, AudioCodec};
+use media_types::{AmrFormat, AudioCodec, Side};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::ids::slot;
+use super::super::Output;
+use super::context::StreamContext;
 use crate::links::SideId;
 use crate::rtp;
+use crate::worker_share::WorkerShare;
 
 /// The interval of the comfort noise that fills a pause of the sender. It runs one interval behind the
 /// sender's clock, so that a packet with that much jitter still gets its place.
 const PAUSE_FRAME: Duration = Duration::from_millis(AmrFormat::FRAME_MS as u64);
 /// The frames between two packets in a pause of AMR.
 const PAUSE_FRAMES_MAX: u8 = 7;
+
+/// The relay thread runs a codec for at most one packet of a lane in this time, after a burst. One sender could
+/// otherwise take the thread from all other calls. The shortest packets in use last 5 ms.
+const LIGHT_PACKET_EVERY: Duration = Duration::from_millis(4);
+const LIGHT_BURST: u32 = 250;
 
 /// An input of a lane.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +57,7 @@ pub(super) enum Piece {
     Key(DtmfEvent),
     /// The packet is damaged, or its codec is unknown.
     Bad(Option<AudioCodec>),
-    /// The packet was dropped because its worker was behind.
+    /// The packet was dropped because its worker was behind, or because its sender is far too fast.
     Late,
     /// The packet was dropped because later ones had been transcoded.
     Overtaken,
@@ -90,7 +98,7 @@ impl Input {
     }
 }
 
-/// A transcoder. Only one thread ever locks it: the relay thread if all codecs are G.711, else its
+/// A transcoder. Only one thread ever locks it: the relay thread if its codecs are light, else its
 /// worker.
 #[derive(Debug)]
 pub(super) struct Lane {
@@ -98,6 +106,10 @@ pub(super) struct Lane {
     pub(super) number: u32,
     pub(super) transcodings: TranscodingPlan,
     transcoder: Arc<Mutex<Transcoder>>,
+    /// `None` until a worker gets the first job: a lane without packets costs nothing.
+    share: Option<WorkerShare>,
+    /// Each packet that the relay thread transcodes moves this time on by `LIGHT_PACKET_EVERY`.
+    spent_until: Option<Instant>,
     /// `None` as long as each packet is only copied, so that its receiver can sort them.
     reorder_buffer: Option<ReorderBuffer<Input>>,
     pause: Option<Pause>,
@@ -119,9 +131,17 @@ impl Lane {
             number,
             transcodings,
             transcoder,
+            share: None,
+            spent_until: None,
             reorder_buffer: None,
             pause: None,
             mode_request: None,
+        }
+    }
+
+    pub(super) fn prefetch_transcoder(&self) {
+        if self.share.is_none() {
+            prefetch(&*self.transcoder);
         }
     }
 
@@ -187,9 +207,36 @@ impl Lane {
         ready
     }
 
-    pub(super) fn job(&self, now: Instant, side_id: SideId, input: Input) -> Job {
-        let Lane { number: lane, mode_request, .. } = *self;
-        Job { queued: now, side_id, lane, transcoder: self.transcoder.clone(), mode_request, input }
+    /// Transcodes an input from the endpoint of a side. Returns no pieces if a worker does it: they come back later.
+    pub(super) fn run(&mut self, context: &mut StreamContext, side: Side, input: Input) -> Pieces {
+        if self.transcodings.is_light() {
+            return self.run_here(context.now, input);
+        }
+        let assign = || context.services.shares.assign(self.transcodings.cost());
+        let job = Job {
+            queued: context.now,
+            worker: self.share.get_or_insert_with(assign).worker(),
+            side_id: SideId { session: context.session.id, stream: context.index, side },
+            lane: self.number,
+            transcoder: self.transcoder.clone(),
+            mode_request: self.mode_request,
+            input,
+        };
+        context.outputs.push_back(Output::Job(job));
+        Pieces::new()
+    }
+
+    fn run_here(&mut self, now: Instant, input: Input) -> Pieces {
+        let mut transcoder = self.transcoder.lock();
+        // Without a reorder buffer, each packet is only copied.
+        if self.reorder_buffer.is_some() && matches!(input, Input::Audio(_)) {
+            let spent_until = self.spent_until.unwrap_or(now).max(now) + LIGHT_PACKET_EVERY;
+            if spent_until > now + LIGHT_PACKET_EVERY * LIGHT_BURST {
+                return skip(&mut transcoder, &input);
+            }
+            self.spent_until = Some(spent_until);
+        }
+        transcode(&mut transcoder, input)
     }
 }
 
@@ -197,6 +244,8 @@ impl Lane {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) queued: Instant,
+    /// The same for all jobs of a lane.
+    pub(crate) worker: usize,
     side_id: SideId,
     lane: u32,
     transcoder: Arc<Mutex<Transcoder>>,
@@ -214,12 +263,6 @@ pub(crate) struct Done {
 }
 
 impl Job {
-    /// A number that is the same for all jobs of a direction, and differs between directions.
-    pub(crate) fn spread(&self) -> usize {
-        let mixed = self.side_id.session.0.wrapping_mul(0xd6e8_feb8_6659_fd93) >> 40;
-        usize::try_from(mixed).unwrap_or(0) + slot(self.side_id.side)
-    }
-
     /// Whether the job needs a codec.
     pub(crate) fn is_audio(&self) -> bool {
         matches!(self.input, Input::Audio(_) | Input::Pause)
@@ -230,46 +273,55 @@ impl Job {
         if let Some(highest) = self.mode_request {
             transcoder.request_mode(highest);
         }
-        let pieces = match self.input {
-            Input::Audio(packet) => convert(&mut transcoder, &packet),
-            Input::Pause => {
-                let mut pieces = Pieces::new();
-                transcoder.fill_pause(|transcoded| pieces.push(transcoded.into()));
-                pieces
-            }
-            Input::Event { mut packet, later } => {
-                if let Some((header, _)) = Header::split(&packet) {
-                    let timestamp = header.timestamp.wrapping_sub(later);
-                    let began = transcoder.pass(Header { timestamp, ..header });
-                    let timestamp = began.timestamp.wrapping_add(later);
-                    Header { timestamp, ..began }.write_to(&mut packet);
-                }
-                SmallVec::from([Piece::Event(packet)])
-            }
-            Input::Shared(packet) => {
-                // The transcoder must not take the packet's number for a loss.
-                if let Some((header, _)) = Header::split(&packet) {
-                    transcoder.pass(header);
-                }
-                SmallVec::from([Piece::Audio(packet)])
-            }
-            Input::Removed(header) => SmallVec::from([Piece::Removed(transcoder.pass(header))]),
-        };
+        let pieces = transcode(&mut transcoder, self.input);
         Done { side_id: self.side_id, lane: self.lane, pieces }
     }
 
-    /// Drops the packet on a worker that is behind. It is not concealed, which would cost as much as
-    /// transcoding it.
+    /// Drops the packet on a worker that is behind.
     pub(crate) fn skip(self) -> Done {
-        if let Some((header, _)) = self.input.split() {
-            self.transcoder.lock().pass(header);
-        }
-        self.refuse()
+        let pieces = skip(&mut self.transcoder.lock(), &self.input);
+        Done { side_id: self.side_id, lane: self.lane, pieces }
     }
 
     /// Drops the packet, because its worker is behind.
     pub(crate) fn refuse(self) -> Done {
         Done { side_id: self.side_id, lane: self.lane, pieces: SmallVec::from([Piece::Late]) }
+    }
+}
+
+/// Drops a packet for which there is no time. It is not concealed, which would cost as much as transcoding it.
+fn skip(transcoder: &mut Transcoder, input: &Input) -> Pieces {
+    if let Some((header, _)) = input.split() {
+        transcoder.pass(header);
+    }
+    SmallVec::from([Piece::Late])
+}
+
+fn transcode(transcoder: &mut Transcoder, input: Input) -> Pieces {
+    match input {
+        Input::Audio(packet) => convert(transcoder, &packet),
+        Input::Pause => {
+            let mut pieces = Pieces::new();
+            transcoder.fill_pause(|transcoded| pieces.push(transcoded.into()));
+            pieces
+        }
+        Input::Event { mut packet, later } => {
+            if let Some((header, _)) = Header::split(&packet) {
+                let timestamp = header.timestamp.wrapping_sub(later);
+                let began = transcoder.pass(Header { timestamp, ..header });
+                let timestamp = began.timestamp.wrapping_add(later);
+                Header { timestamp, ..began }.write_to(&mut packet);
+            }
+            SmallVec::from([Piece::Event(packet)])
+        }
+        Input::Shared(packet) => {
+            // The transcoder must not take the packet's number for a loss.
+            if let Some((header, _)) = Header::split(&packet) {
+                transcoder.pass(header);
+            }
+            SmallVec::from([Piece::Audio(packet)])
+        }
+        Input::Removed(header) => SmallVec::from([Piece::Removed(transcoder.pass(header))]),
     }
 }
 
@@ -290,16 +342,23 @@ pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
 
 #[cfg(test)]
 impl Job {
-    /// A packet of A-law for G.729, from side A of a session.
-    pub(crate) fn example(queued: Instant, session: u64) -> Job {
-        use media_types::{AudioFormat, Side, Transcoding};
+    /// A packet of A-law for G.729, for the first worker.
+    pub(crate) fn example(queued: Instant) -> Job {
+        use media_types::{AudioFormat, Transcoding};
         let from = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
         let to = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
         let formats = SmallVec::from([Transcoding { from, to }]);
-        let lane = Lane::new(0, TranscodingPlan { formats, ..TranscodingPlan::default() });
+        let plan = TranscodingPlan { formats, ..TranscodingPlan::default() };
         let header = Header { marker: false, payload_type: 8, sequence: 0, timestamp: 0, ssrc: 1 };
-        let side_id = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };
-        lane.job(queued, side_id, Input::Audio(rtp::build(header, &[0xd5; 160])))
+        Job {
+            queued,
+            worker: 0,
+            side_id: SideId { session: crate::ids::SessionId(1), stream: 0, side: Side::A },
+            lane: 0,
+            transcoder: Arc::new(Mutex::new(Transcoder::new(plan))),
+            mode_request: None,
+            input: Input::Audio(rtp::build(header, &[0xd5; 160])),
+        }
     }
 }
 

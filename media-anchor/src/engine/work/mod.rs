@@ -29,6 +29,7 @@ mod taps;
 
 use std::time::{Duration, Instant};
 
+use media_crypto::cache::prefetch;
 use media_dsp::{DtmfEvent, Header, mode_request};
 use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, Processing, Side};
 
@@ -41,8 +42,8 @@ pub(super) use context::StreamContext;
 use gateway::Gateway;
 pub(crate) use gateway::{FaxCommand, FaxStep};
 use inlet::Inlet;
-use lane::Piece;
 pub(crate) use lane::{Done, Job};
+use lane::{Lane, Piece};
 use outlet::Outlet;
 use reporter::Reporter;
 use screen::{Screen, Screened};
@@ -303,6 +304,16 @@ impl Work {
         self.userspace_reason = self.lasting.or(outlets).or(screens).or(others);
     }
 
+    /// Loads the lanes into the processor's caches. Each packet checks the deadlines of both.
+    pub(super) fn prefetch_lanes(&self) {
+        self.ends.iter().filter_map(|end| end.inlet.lane()).for_each(prefetch);
+    }
+
+    /// Loads the transcoder for the packets of a side, unless a worker runs it.
+    pub(super) fn prefetch_transcoder(&self, side: Side) {
+        self.ends[slot(side)].inlet.lane().into_iter().for_each(Lane::prefetch_transcoder);
+    }
+
     /// Takes a decrypted packet from the endpoint of a side.
     pub(super) fn packet(&mut self, context: &mut StreamContext, side: Side, packet: &[u8]) {
         if !context.sends(side) {
@@ -371,7 +382,7 @@ impl Work {
         let Some(done) = self.taps.done(context, done) else { return };
         let side = done.side_id.side;
         // The transcoding may have changed meanwhile.
-        if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
+        if self.ends[slot(side)].inlet.has_lane(done.lane) {
             self.deliver(context, side, done.pieces);
         }
     }
@@ -433,6 +444,10 @@ impl Work {
         side: Side,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
+        // The packet came before the change to fax.
+        if self.has_t38(Side::A) || self.has_t38(Side::B) {
+            return;
+        }
         for piece in pieces {
             let (from, to) = self.pair(side);
             match piece {

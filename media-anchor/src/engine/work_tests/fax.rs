@@ -67,6 +67,20 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
 }
 
 #[test]
+fn audio_that_waits_for_a_lost_packet_is_not_sent_after_the_change_to_t38() {
+    let mut call = Call::talking(transcoding(PCMA, G722), transcoding(G722, PCMA));
+    call.run(100);
+    call.talker(Side::A).advance();
+    let waiting = call.talker(Side::A).packet().unwrap();
+    call.send(Side::A, &waiting);
+    call.heard(Side::B);
+    call.talkers = Default::default();
+    call.process(Side::B, faxing());
+    call.run(200);
+    assert_eq!(call.heard(Side::B).len(), 0);
+}
+
+#[test]
 fn the_result_of_a_fax_outlasts_the_gateway_and_the_fax_is_not_silence() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);

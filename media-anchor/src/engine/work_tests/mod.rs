@@ -148,7 +148,7 @@ impl Call {
     }
 
     fn unsignalled(insight: KernelStats) -> Call {
-        let mut config = Config::new(Vec::new());
+        let mut config = Config { workers: 3, ..Config::new(Vec::new()) };
         config.sounds.extend(SOUNDS.iter().map(|(name, sound)| ((*name).into(), sound.clone())));
         let services = Arc::new(Services::new(&config));
         let mut bench = Bench::new();

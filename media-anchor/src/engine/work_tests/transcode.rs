@@ -47,11 +47,42 @@ fn every_pair_of_codecs_carries_a_tone_both_ways() {
 }
 
 #[test]
-fn g711_is_transcoded_without_a_worker() {
-    let mut call = Call::talking(transcoding(PCMA, PCMU), transcoding(PCMU, PCMA));
+fn g711_and_g722_are_transcoded_without_a_worker() {
+    for (a, b) in [(PCMA, PCMU), (G722, PCMA), (PCMU, G722)] {
+        let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
+        call.bench.jobs = Some(VecDeque::new());
+        call.run(100);
+        assert_eq!(call.heard(Side::B).len(), 5, "{a:?} to {b:?}");
+        assert!(call.bench.jobs.is_some_and(|jobs| jobs.is_empty()));
+    }
+}
+
+#[test]
+fn a_flood_of_one_sender_is_not_transcoded_on_the_relay_thread() {
+    let mut call = Call::talking(transcoding(PCMA, G722), transcoding(G722, PCMA));
+    call.run(100);
+    call.heard(Side::B);
+    for _ in 0..1_000 {
+        let packet = call.talker(Side::A).packet().unwrap();
+        call.send(Side::A, &packet);
+    }
+    call.collect();
+    assert_eq!(call.heard(Side::B).len(), 250);
+    assert_eq!(call.dropped(Side::A, DropReason::Overload), 750);
+    call.run(100);
+    assert!(call.heard(Side::B).len() >= 4, "audio at its usual rate passes again");
+}
+
+#[test]
+fn each_direction_keeps_the_worker_that_had_the_least_work_and_frees_it_at_its_end() {
+    let mut call = Call::talking(transcoding(G729, PCMA), transcoding(PCMA, G729));
+    let _other_call = call.services.shares.assign(1_000);
     call.bench.jobs = Some(VecDeque::new());
     call.run(100);
-    assert_eq!(tone_ms(&call.heard(Side::B), PCMU, 440.0), 100);
+    let jobs = call.bench.jobs.take().unwrap();
+    assert_eq!(jobs.iter().map(|job| job.worker).collect::<Vec<_>>(), [1, 2].repeat(5));
+    call.process(Side::B, speaking(PCMA));
+    assert_eq!(call.services.shares.assign(1).worker(), 2);
 }
 
 #[test]

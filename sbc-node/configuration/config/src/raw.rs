@@ -231,14 +231,14 @@ pub(super) enum Ice {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Media {
-    /// Threads that relay RTP in user space. Default: one per core.
+    /// Threads that relay RTP in user space, and transcode between G.711 and G.722. Default: one per core.
     pub(super) relay_threads: Option<Spanned<usize>>,
     /// Maximum calls with media; the excess is rejected with 503. Default: `50000`.
     pub(super) max_sessions: Option<Spanned<usize>>,
-    /// Threads that transcode. Default: one per core.
+    /// Threads that transcode G.729, Opus and AMR. Default: one per core.
     pub(super) codec_threads: Option<Spanned<usize>>,
-    /// Maximum transcoded calls. At this limit, or while the codec threads are over 80 % busy, the
-    /// SBC adds no codecs to offers. Default: `10000`.
+    /// Maximum transcoded calls. At this limit, or while the codec threads or the relay threads are
+    /// over 80 % busy, the SBC adds no codecs to offers. Default: `10000`.
     pub(super) transcode_max: Option<Spanned<usize>>,
     /// Time before a released port is reused; only 1 s if ports run out. Default: `"10s"`.
     pub(super) quarantine: Option<Span>,

@@ -1,8 +1,8 @@
 //! The ADPCM of the two bands: six bits for a sample of the lower band, and two for one of the upper band
 //! (G.722 §3 and §4). The tables are from G.722 §6.
 
-use super::inner;
-use super::predictor::{Predictor, saturated, to_i16};
+use super::inner::Predictor;
+use super::to_i16;
 
 /// The upper ends of the lower band's first 29 intervals, for a scale of 4,096.
 pub(super) const LOWER_BOUNDS: [u16; 29] = [
@@ -65,6 +65,18 @@ const LOWER_CODES: [(i16, Step); 64] = {
     codes
 };
 
+/// The code and the step of each interval, for a positive and for a negative difference.
+const LOWER_INTERVALS: [[(u8, Step); 2]; 32] = {
+    let mut intervals = [[(0, LOWER_STEPS[0]); 2]; 32];
+    let mut index = 0;
+    while index < 2 * LOWER_VALUES.len() {
+        let code = lower_code(index / 2, index % 2 == 1);
+        intervals[index / 2][index % 2] = (code, LOWER_CODES[code as usize].1);
+        index += 1;
+    }
+    intervals
+};
+
 #[expect(clippy::cast_possible_truncation, reason = "there are 30 intervals")]
 const fn lower_code(interval: usize, is_negative: bool) -> u8 {
     let negative = if interval < 2 { 63 } else { 33 };
@@ -91,13 +103,24 @@ impl<const OCTAVES: i32> Default for Band<OCTAVES> {
 }
 
 impl<const OCTAVES: i32> Band<OCTAVES> {
+    /// The scale for each 32nd of an octave.
+    const SCALES: &[i16; 11 * POWERS.len() + 1] = &{
+        let mut scales = [0; _];
+        let mut index = 0;
+        while index <= OCTAVES as usize * POWERS.len() {
+            let power = POWERS[index % POWERS.len()] << (index / POWERS.len());
+            scales[index] = to_i16((power >> (OCTAVES - 1)) * 4);
+            index += 1;
+        }
+        scales
+    };
+
     #[inline(always)]
     fn adapt(&mut self, Step { value, change }: Step) {
-        self.predictor.adapt(self.scaled(value));
+        self.predictor.adapt(to_i16(self.scaled(value)));
         self.logarithm =
             (((self.logarithm * 127) >> 7) + i32::from(change)).clamp(0, OCTAVES << 11);
-        let power = POWERS[(self.logarithm >> 6).cast_unsigned() as usize % POWERS.len()];
-        self.scale = ((power << (self.logarithm >> 11)) >> (OCTAVES - 1)) * 4;
+        self.scale = Self::SCALES[(self.logarithm >> 6).cast_unsigned() as usize].into();
     }
 
     fn scaled(&self, value: i16) -> i32 {
@@ -105,23 +128,15 @@ impl<const OCTAVES: i32> Band<OCTAVES> {
     }
 
     fn reconstructed(&self, value: i16) -> i32 {
-        (self.predictor.estimate + self.scaled(value)).clamp(-16_384, 16_383)
-    }
-
-    /// The size of a sample's difference from its estimate, and whether that is negative.
-    fn difference(&self, sample: i32) -> (i32, bool) {
-        let difference = saturated(sample - self.predictor.estimate);
-        (difference ^ (difference >> 31), difference < 0)
+        (self.predictor.estimate() + self.scaled(value)).clamp(-16_384, 16_383)
     }
 }
 
 impl LowerBand {
     #[inline(always)]
-    pub(super) fn encode(&mut self, sample: i32) -> u8 {
-        let (size, is_negative) = self.difference(sample);
-        let interval = inner::interval(to_i16(size), to_i16(self.scale));
-        let code = lower_code(interval, is_negative);
-        let (_, step) = LOWER_CODES[usize::from(code & 63)];
+    pub(super) fn encode(&mut self, sample: i16) -> u8 {
+        let (interval, is_negative) = self.predictor.quantise(sample, to_i16(self.scale));
+        let (code, step) = LOWER_INTERVALS[interval][usize::from(is_negative)];
         self.adapt(step);
         code
     }
@@ -138,10 +153,11 @@ impl LowerBand {
 
 impl UpperBand {
     #[inline(always)]
-    pub(super) fn encode(&mut self, sample: i32) -> u8 {
-        let (size, is_negative) = self.difference(sample);
+    pub(super) fn encode(&mut self, sample: i16) -> u8 {
+        let difference = i32::from(sample) - self.predictor.estimate();
+        let size = difference ^ (difference >> 31);
         let is_small = size < (UPPER_BOUND * self.scale) >> 12;
-        let code = 2 * u8::from(!is_negative) + u8::from(is_small);
+        let code = 2 * u8::from(difference >= 0) + u8::from(is_small);
         self.adapt(UPPER_STEPS[usize::from(code)]);
         code
     }

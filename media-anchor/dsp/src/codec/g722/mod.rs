@@ -7,7 +7,6 @@
 //! The crate `audio-codec` has the same codec, but is slower: `benches/codecs.rs` compares them.
 
 mod band;
-mod predictor;
 #[cfg(any(test, not(target_arch = "x86_64")))]
 mod scalar;
 #[cfg(target_arch = "x86_64")]
@@ -16,18 +15,36 @@ mod sse2;
 mod tests;
 
 use self::band::{LowerBand, UpperBand};
-use self::predictor::{saturated, to_i16};
 #[cfg(not(target_arch = "x86_64"))]
 use self::scalar as inner;
 #[cfg(target_arch = "x86_64")]
 use self::sse2 as inner;
+use crate::fir::{Scaling, filter_twice};
 use crate::signal::Rate;
+
+/// The code that lets a decoder in any state fade out. The codes of an encoder without input are silent only for a
+/// decoder in the same state.
+pub(super) const SILENCE: u8 = 0xff;
 
 /// The first half of the symmetric filter that splits and joins the bands, with 13 fractional bits (G.722 §5.2).
 const HALF_FILTER: [i16; TAPS / 2] = [3, -11, -11, 53, 12, -156, 32, 362, -210, -805, 951, 3_876];
 const TAPS: usize = 24;
 /// The samples at 16 kHz by which the filters of an encoder and a decoder together delay the audio.
 const DELAY: usize = TAPS - 2;
+
+/// The next sample of the lower and of the upper band.
+#[inline(always)]
+fn split(window: &[i16; TAPS]) -> [i16; 2] {
+    let filters = &const { [filter([1, 1]), filter([-1, 1])] };
+    filter_twice(window, filters, Scaling { fraction: 14, rounding: 0 })
+}
+
+/// The next two samples at 16 kHz, from the sums and differences of the bands.
+#[inline(always)]
+fn join(window: &[i16; TAPS]) -> [i16; 2] {
+    let filters = &const { [filter([0, 1]), filter([1, 0])] };
+    filter_twice(window, filters, Scaling { fraction: 11, rounding: 0 })
+}
 
 /// The filter, with its even and its odd taps multiplied by these factors.
 const fn filter(factors: [i16; 2]) -> [i16; TAPS] {
@@ -41,27 +58,25 @@ const fn filter(factors: [i16; 2]) -> [i16; TAPS] {
     taps
 }
 
-#[inline(always)]
-fn filtered(window: &[i16; TAPS], taps: &[i16; TAPS]) -> i32 {
-    window.iter().zip(taps).map(|(it, tap)| i32::from(*it) * i32::from(*tap)).sum()
+#[expect(clippy::cast_possible_truncation, reason = "the callers' values fit")]
+const fn to_i16(value: i32) -> i16 {
+    value as i16
 }
 
 /// The state that only audio at 16 kHz needs.
+#[derive(Default)]
 struct Wide {
     upper: UpperBand,
-    /// The input of the filter. Between packets it stores the last [`DELAY`] values.
-    input: Vec<i16>,
-}
-
-impl Default for Wide {
-    fn default() -> Wide {
-        Wide { upper: UpperBand::default(), input: vec![0; DELAY] }
-    }
+    /// The last input of the filter.
+    history: [i16; DELAY],
 }
 
 impl Wide {
-    fn keep_last_input(&mut self) {
-        self.input.drain(..self.input.len() - DELAY);
+    /// The input of the filter for new values.
+    fn continue_with(&mut self, values: &[i16]) -> Vec<i16> {
+        let input = [&self.history, values].concat();
+        self.history.copy_from_slice(&input[values.len()..]);
+        input
     }
 }
 
@@ -74,18 +89,19 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Appends the bytes of an even number of samples at 16 kHz.
     pub(super) fn encode(&mut self, samples: &[i16], payload: &mut Vec<u8>) {
+        let input = self.wide.continue_with(samples);
         // Copies can stay in registers.
         let mut lower = self.lower;
         let mut upper = self.wide.upper;
-        self.wide.input.extend_from_slice(samples);
-        for window in self.wide.input.array_windows().step_by(2) {
-            let low = filtered(window, &const { filter([1, 1]) }) >> 14;
-            let high = filtered(window, &const { filter([-1, 1]) }) >> 14;
-            payload.push(upper.encode(high) << 6 | lower.encode(low));
+        let start = payload.len();
+        let windows = input.array_windows().step_by(2);
+        payload.resize(start + windows.len(), 0);
+        for (code, window) in payload[start..].iter_mut().zip(windows) {
+            let [low, high] = split(window);
+            *code = upper.encode(high) << 6 | lower.encode(low);
         }
         self.lower = lower;
         self.wide.upper = upper;
-        self.wide.keep_last_input();
     }
 }
 
@@ -111,19 +127,17 @@ impl Decoder {
             }
             Some(wide) => {
                 let mut upper = wide.upper;
-                for code in payload {
+                for (pair, code) in samples.as_chunks_mut().0.iter_mut().zip(payload) {
                     let low = lower.decode(*code);
                     let high = upper.decode(code >> 6);
-                    wide.input.extend([low + high, low - high].map(to_i16));
+                    *pair = [to_i16(low + high), to_i16(low - high)];
                 }
                 wide.upper = upper;
-                let windows = wide.input.array_windows().step_by(2);
+                let input = wide.continue_with(samples);
+                let windows = input.array_windows().step_by(2);
                 for (pair, window) in samples.as_chunks_mut().0.iter_mut().zip(windows) {
-                    let odd = filtered(window, &const { filter([0, 1]) });
-                    let even = filtered(window, &const { filter([1, 0]) });
-                    *pair = [odd, even].map(|sum| to_i16(saturated(sum >> 11)));
+                    *pair = join(window);
                 }
-                wide.keep_last_input();
             }
         }
         self.lower = lower;
@@ -141,7 +155,7 @@ impl Decoder {
             // An encoder and its decoder keep the same state for a band, so nothing needs to be decoded.
             self.lower = LowerBand::default();
             for sample in concealed {
-                self.lower.encode(i32::from(sample) >> 1);
+                self.lower.encode(sample >> 1);
             }
             return;
         }

@@ -132,9 +132,11 @@ mod vectors {
 
     #[test]
     fn each_difference_has_the_same_interval() {
-        for scale in (32..=16_384).step_by(292) {
-            for size in 0..=i16::MAX {
-                assert_eq!(sse2::interval(size, scale), scalar::interval(size, scale));
+        let vector = sse2::Predictor::default();
+        let plain = scalar::Predictor::default();
+        for scale in (32..=16_384).step_by(584) {
+            for sample in i16::MIN..=i16::MAX {
+                assert_eq!(vector.quantise(sample, scale), plain.quantise(sample, scale));
             }
         }
     }
@@ -142,13 +144,17 @@ mod vectors {
     proptest! {
         /// A period that repeats drives the coefficients to their limits.
         #[test]
-        fn the_zeros_give_the_same_estimates(
+        fn the_predictors_give_the_same_estimates(
             period in vec(prop_oneof![-MAX..=MAX, -1..=1_i16, Just(MAX), Just(-MAX)], 1..20),
+            sample: i16,
         ) {
-            let mut vector = sse2::Zeros::default();
-            let mut plain = scalar::Zeros::default();
+            let mut vector = sse2::Predictor::default();
+            let mut plain = scalar::Predictor::default();
             for difference in period.into_iter().cycle().take(3_000) {
-                prop_assert_eq!(vector.adapt(difference), plain.adapt(difference));
+                vector.adapt(difference);
+                plain.adapt(difference);
+                prop_assert_eq!(vector.estimate(), plain.estimate());
+                prop_assert_eq!(vector.quantise(sample, 16_384), plain.quantise(sample, 16_384));
             }
         }
     }

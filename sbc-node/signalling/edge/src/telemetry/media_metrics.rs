@@ -53,6 +53,8 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
         gauge "sbc_media_converted_sessions" = totals.transcoded_sessions;
         /// The load of the transcoding threads in the last second.
         gauge "sbc_media_codec_load_percent" = totals.worker_load_percent;
+        /// The load of the relay threads in the last second. They also transcode G.711 and G.722.
+        gauge "sbc_media_relay_load_percent" = totals.relay_load_percent;
         /// Packets dropped because the transcoding threads were too slow.
         counter "sbc_media_codec_drops" = totals.worker_drops;
         /// Packets that could not be decoded.
