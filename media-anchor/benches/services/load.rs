@@ -1,14 +1,13 @@
 //! The endpoints: they send encoded audio in real time and count what arrives.
 
-use std::f64::consts::TAU;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use media_dsp::{Encoder, Rate};
 use media_types::AudioCodec;
 
 use crate::netns::Net;
-use crate::relays::{Relay, format};
+use crate::relays::{Start, format};
+use crate::voice::payloads;
 use crate::{Service, clock};
 
 /// The packets of all calls are spread over 20 slots of one millisecond.
@@ -17,13 +16,10 @@ const SLOTS: u32 = 20;
 /// The time for endpoints to be latched and for flows to enter the kernel.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// The signal repeats after this many packets.
-const PACKETS: usize = 100;
-
 #[derive(Clone, Copy)]
 pub(crate) struct LoadResult {
-    /// CPU time for one second of one call.
-    pub(crate) us_per_call_second: f64,
+    /// CPU time for each packet that has arrived.
+    pub(crate) us_per_packet: f64,
     pub(crate) lost_percent: f64,
 }
 
@@ -46,7 +42,7 @@ struct Counts {
 /// Measures one relay. `None` if it does not have the service, or no audio came through.
 pub(crate) fn run(
     net: &Net,
-    start: fn(&Net, Service) -> Option<Box<dyn Relay>>,
+    start: Start,
     service: Service,
     calls: usize,
     time: Duration,
@@ -69,7 +65,7 @@ pub(crate) fn run(
         cpu += counts.sending;
     }
     (counts.received > 0).then(|| LoadResult {
-        us_per_call_second: cpu.as_secs_f64() * 1e6 * 100.0 / f64::from(counts.received),
+        us_per_packet: cpu.as_secs_f64() * 1e6 / f64::from(counts.received),
         lost_percent: (100.0 - 100.0 * f64::from(counts.received) / f64::from(counts.sent))
             .max(0.0),
     })
@@ -94,14 +90,7 @@ impl Endpoints {
     fn new((socket, codec): (UdpSocket, AudioCodec)) -> Endpoints {
         socket.set_nonblocking(true).expect("takes it");
         socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).expect("takes it");
-        let mut encoder = Encoder::new(codec, Rate::Narrow);
-        let mut encode = |samples: &[i16]| {
-            let mut payload = Vec::new();
-            encoder.encode(samples, &mut payload);
-            payload
-        };
-        let payloads = voice().as_chunks::<160>().0.iter().map(|frame| encode(frame)).collect();
-        Endpoints { socket, codec, payloads, ports: Vec::new() }
+        Endpoints { socket, codec, payloads: payloads(codec), ports: Vec::new() }
     }
 
     /// Sends the packets of a slot, and returns their number.
@@ -113,7 +102,7 @@ impl Endpoints {
             packet.extend(&nth.to_be_bytes()[2..]);
             packet.extend((nth * (self.codec.clock_hz() / 50)).to_be_bytes());
             packet.extend((call << 16 | u32::from(port.port())).to_be_bytes());
-            packet.extend(&self.payloads[(nth + call) as usize % PACKETS]);
+            packet.extend(&self.payloads[(nth + call) as usize % self.payloads.len()]);
             sent += u32::from(self.socket.send_to(&packet, port).is_ok());
         }
         sent
@@ -127,19 +116,4 @@ impl Endpoints {
         }
         received
     }
-}
-
-/// A voice without pauses: harmonics of a gliding pitch, in syllables, with a little noise.
-#[expect(clippy::cast_possible_truncation, reason = "the amplitude fits")]
-fn voice() -> Vec<i16> {
-    let (mut phase, mut noise) = (0.0, 1u32);
-    let sample = |n: u32| {
-        let second = f64::from(n) / 8_000.0;
-        phase += TAU * (140.0 + 40.0 * (TAU * second).sin()) / 8_000.0;
-        noise = noise.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        let harmonics: f64 = (1..18).map(f64::from).map(|nth| (nth * phase).sin() / nth).sum();
-        let syllable = 0.6 + 0.4 * (TAU * 4.0 * second).sin();
-        (5_000.0 * syllable * harmonics + f64::from(noise >> 23) - 256.0) as i16
-    };
-    (0..).take(PACKETS * 160).map(sample).collect()
 }

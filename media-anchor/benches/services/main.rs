@@ -1,13 +1,15 @@
-//! Calls per core that are transcoded or recorded, beside plain calls and rtpengine in the same
-//! run.
+//! The CPU of transcoded and recorded calls, beside its limit and rtpengine in the same run.
 //!
 //! ```text
-//! cargo bench -p media-anchor --bench services [-- calls=50 seconds=4 rounds=3], as root
+//! cargo bench -p media-anchor --bench services [-- calls=200 seconds=3 rounds=3 only=G.722,Opus], as root
 //! ```
 //!
 //! Two network namespaces talk through a third one. Each endpoint sends 50 packets per second of a
 //! signal like speech. The CPU time is that of all threads of the relay, per packet that arrives;
 //! 100 packets are one second of a call. The rows take turns, and medians are printed.
+//!
+//! The *limit* is the userspace relay without processing, for the same number of calls, plus the codecs alone in a
+//! hot loop. A row with an expensive codec has only a part of the `calls`, so that two cores can carry it.
 //!
 //! The eBPF relay runs on the sender's clock. Its row therefore includes all time that the load
 //! generator spends in `send`, and understates the calls per core.
@@ -15,6 +17,9 @@
 #[path = "../kernel/clock.rs"]
 #[expect(dead_code, reason = "shared with the benchmark of the kernel relays")]
 mod clock;
+mod codecs;
+#[path = "../../../sbc-node/src/global_allocator.rs"]
+mod global_allocator;
 mod load;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
@@ -24,11 +29,16 @@ mod relays;
 mod rtpengine;
 #[path = "../support/sides.rs"]
 mod sides;
+#[path = "../support/voice.rs"]
+mod voice;
 
 use std::time::Duration;
 
+use load::LoadResult;
 use media_types::AudioCodec::{self, Amr, G722, G729, Opus, Pcma, Pcmu};
 use media_types::{AmrBand, AmrFormat};
+use netns::Net;
+use relays::Start;
 
 /// The processing of the calls of a row. Side B speaks A-law.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,17 +50,36 @@ pub(crate) enum Service {
     RecordInKernel,
 }
 
-const ROWS: [(&str, Service); 9] = [
-    ("plain, userspace", Service::Plain),
-    ("PCMU and PCMA", Service::Transcode(Pcmu)),
-    ("G.722 and PCMA", Service::Transcode(G722)),
-    ("G.729 and PCMA", Service::Transcode(G729)),
-    ("Opus and PCMA", Service::Transcode(Opus)),
-    ("AMR and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Narrow)))),
-    ("AMR-WB and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Wide)))),
-    ("recorded, userspace", Service::Record),
-    ("recorded, eBPF", Service::RecordInKernel),
+struct Row {
+    name: &'static str,
+    service: Service,
+    /// The row has this fraction of the calls.
+    one_in: usize,
+}
+
+const fn row(name: &'static str, service: Service, one_in: usize) -> Row {
+    Row { name, service, one_in }
+}
+
+const ROWS: [Row; 9] = [
+    row("plain, userspace", Service::Plain, 1),
+    row("PCMU and PCMA", Service::Transcode(Pcmu), 1),
+    row("G.722 and PCMA", Service::Transcode(G722), 2),
+    row("G.729 and PCMA", Service::Transcode(G729), 3),
+    row("Opus and PCMA", Service::Transcode(Opus), 3),
+    row("AMR and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Narrow))), 4),
+    row("AMR-WB and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Wide))), 6),
+    row("recorded, userspace", Service::Record, 1),
+    row("recorded, eBPF", Service::RecordInKernel, 1),
 ];
+
+/// One round of a row.
+struct Round {
+    ours: LoadResult,
+    relay_us: f64,
+    codecs_us: f64,
+    theirs: Option<LoadResult>,
+}
 
 impl Service {
     /// The codecs of sides A and B.
@@ -62,14 +91,50 @@ impl Service {
     }
 }
 
-fn option(name: &str, default: usize) -> usize {
-    let value = |arg: String| arg.strip_prefix(name)?.strip_prefix('=')?.parse().ok();
-    std::env::args().find_map(value).unwrap_or(default)
+impl Row {
+    /// `None` if this machine lacks the codec or eBPF.
+    fn measure(&self, net: &Net, calls: usize, time: Duration) -> Option<Round> {
+        let run = |start, service| load::run(net, start, service, calls, time);
+        let ours = run(relays::ours as Start, self.service)?;
+        let relay = match self.service {
+            Service::Plain => ours,
+            _ => run(relays::ours, Service::Plain)?,
+        };
+        Some(Round {
+            ours,
+            relay_us: relay.us_per_packet,
+            codecs_us: codecs::us_per_packet(self.service.codecs()),
+            theirs: run(relays::theirs, self.service),
+        })
+    }
+
+    fn print(&self, calls: usize, rounds: &[Round]) {
+        let of = |figure: fn(&Round) -> Option<f64>, digits: usize| {
+            let figures: Vec<f64> = rounds.iter().filter_map(figure).collect();
+            if figures.is_empty() {
+                return "-".to_owned();
+            }
+            format!("{:.digits$}", clock::median(figures))
+        };
+        let cells = [
+            of(|it| Some(it.ours.us_per_packet), 1),
+            of(|it| Some(it.relay_us), 1),
+            of(|it| Some(it.codecs_us), 1),
+            of(|it| Some(it.ours.us_per_packet / (it.relay_us + it.codecs_us)), 2),
+            of(|it| Some(it.ours.us_per_packet / it.theirs?.us_per_packet), 2),
+            of(|it| Some(it.ours.lost_percent), 1),
+            of(|it| Some(it.theirs?.lost_percent), 1),
+        ];
+        println!("| {} | {calls} | {} |", self.name, cells.join(" | "));
+    }
 }
 
-fn median(mut outcomes: Vec<load::LoadResult>) -> Option<load::LoadResult> {
-    outcomes.sort_by(|a, b| a.us_per_call_second.total_cmp(&b.us_per_call_second));
-    outcomes.get(outcomes.len() / 2).copied()
+fn option(name: &str) -> Option<String> {
+    std::env::args().find_map(|arg| Some(arg.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
+}
+
+fn number(name: &str, default: usize) -> usize {
+    option(name).map_or(default, |value| value.parse().expect("a number"))
 }
 
 fn main() {
@@ -77,41 +142,24 @@ fn main() {
     if !std::env::args().any(|arg| arg == "--bench") || !netns::available("bench") {
         return;
     }
-    let (calls, rounds) = (option("calls", 50), option("rounds", 3));
-    let time = Duration::from_secs(option("seconds", 4) as u64);
-    let net = netns::Net::new();
-    let mut results = ROWS.map(|_| [Vec::new(), Vec::new()]);
-    for _ in 0..rounds {
-        for ((_, service), results) in ROWS.into_iter().zip(&mut results) {
-            for (start, results) in [relays::ours, relays::theirs].into_iter().zip(results) {
-                results.extend(load::run(&net, start, service, calls, time));
-            }
+    media_dsp::load_amr();
+    let time = Duration::from_secs(number("seconds", 3) as u64);
+    let calls = |row: &Row| number("calls", 200) / row.one_in;
+    let is_chosen = |row: &&Row| {
+        option("only").is_none_or(|list| list.split(',').any(|name| row.name.starts_with(name)))
+    };
+    let mut rows: Vec<_> = ROWS.iter().filter(is_chosen).map(|row| (row, Vec::new())).collect();
+    let net = Net::new();
+    for _ in 0..number("rounds", 3) {
+        for (row, rounds) in &mut rows {
+            rounds.extend(row.measure(&net, calls(row), time));
         }
     }
-    println!("{calls} calls, {} s, {rounds} rounds", time.as_secs());
     println!(
-        "{:20} {:>10} {:>8} {:>7} | {:>10} {:>7} {:>15}",
-        "", "calls/core", "/ plain", "lost %", "rtpengine", "lost %", "CPU / rtpengine"
+        "| | calls | µs a packet | relay alone | codecs alone | / limit | / rtpengine | lost, % | rtpengine lost, % |"
     );
-    let results = results.map(|results| results.map(median));
-    let plain = results[0][0].expect("plain calls are relayed").us_per_call_second;
-    for ((name, _), [ours, theirs]) in ROWS.into_iter().zip(results) {
-        let Some(ours) = ours else {
-            println!("{name:20} not measured");
-            continue;
-        };
-        let cost = ours.us_per_call_second;
-        print!(
-            "{name:20} {:>10.0} {:>8.2} {:>7.1} | ",
-            1e6 / cost,
-            cost / plain,
-            ours.lost_percent
-        );
-        match theirs {
-            Some(load::LoadResult { us_per_call_second: theirs, lost_percent }) => {
-                println!("{:>10.0} {lost_percent:>7.1} {:>15.2}", 1e6 / theirs, cost / theirs);
-            }
-            None => println!("{:>10}", "-"),
-        }
+    println!("|---|---|---|---|---|---|---|---|---|");
+    for (row, rounds) in &rows {
+        row.print(calls(row), rounds);
     }
 }

@@ -23,6 +23,9 @@ pub(crate) trait Relay: Send {
     fn cpu(&self) -> Duration;
 }
 
+/// Starts a relay with a service.
+pub(crate) type Start = fn(&Net, Service) -> Option<Box<dyn Relay>>;
+
 pub(crate) fn format(codec: AudioCodec) -> AudioFormat {
     AudioFormat { payload_type: codec.static_payload_type().unwrap_or(111), codec }
 }
@@ -38,6 +41,8 @@ struct Ours {
 pub(crate) fn ours(net: &Net, service: Service) -> Option<Box<dyn Relay>> {
     let recordings = tempfile::tempdir().expect("a directory");
     let mut config = sides::config();
+    // As a node does by default.
+    config.workers = std::thread::available_parallelism().map_or(1, usize::from);
     config.recordings = Some(recordings.path().into());
     let anchor = net.sbc.run(|| {
         let offload = match service {

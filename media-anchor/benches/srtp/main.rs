@@ -28,6 +28,8 @@
 #[expect(dead_code, reason = "shared with the benchmark of the kernel relays")]
 mod clock;
 mod frames;
+#[path = "../../../sbc-node/src/global_allocator.rs"]
+mod global_allocator;
 mod load;
 mod machine;
 #[path = "../../tests/kernel/netns.rs"]
