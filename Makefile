@@ -42,7 +42,7 @@ package: build ## the Debian package, in target/debian
 	deploy/debian/build.sh $(BIN)
 
 .PHONY: appliance release test-appliance as-root signing-key committed
-# With BIN=FOLDER on the command line, these targets pack its binaries instead of building them.
+# With BIN=FOLDER on the command line, these targets and `bench` use its binaries instead of building them.
 BUILD = $(if $(call given,BIN),,build)
 
 appliance: PROFILE = pgo
@@ -168,7 +168,7 @@ fuzz: build-deps ## a minute of each fuzz target (needs cargo-fuzz and a nightly
 	@tests/scripts/fuzz.sh
 
 bench: PROFILE = pgo
-bench: build ## every benchmark, side by side with the peers that are installed
+bench: build-deps $(BUILD) ## the benchmarks beside their peers, as root (BENCHES: names; BIN=target/release saves the shipped build)
 	@tests/scripts/bench.sh $(BIN)
 
 clean: ## remove what was built in this clone; the user's cache folder stays

@@ -8,6 +8,7 @@
 //! take turns within one run; figures are medians of `ROUNDS` rounds, and the ratio to Kamailio is the
 //! median of each round's ratio. `sbc-cluster` is the sum of three nodes, of which one gets the calls.
 //! `sbc-proxy` is compared with Kamailio's `tm` and `rr`, and `sbc-stateless` with its `forward()`.
+//! A pinned node has one signalling thread; `sbc-shards-N` has N on the same core.
 //! `sbc-rtp` relays each call's audio in userspace. It runs only if `SYSTEMS` names it, for `deploy/pgo.sh`.
 //!
 //! Prints one table. `ROUNDS`, `BENCH_SECONDS`, `RATES` in the environment change the run.
@@ -191,6 +192,10 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
     let mut processes = Vec::new();
     match system {
         "sbc" => processes.push(start_node(dir, "sbc.toml", identity)),
+        _ if let Some(shards) = system.strip_prefix("sbc-shards-") => {
+            let edit = |config| format!("{config}[node]\nshards = {shards}\n");
+            processes.push(start_node(dir, "sbc.toml", edit));
+        }
         "sbc-media" => processes.push(start_node(dir, "sbc-media.toml", identity)),
         "sbc-rtp" => {
             // A second of silence in A-law.

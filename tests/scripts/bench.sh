@@ -1,24 +1,83 @@
 #!/usr/bin/env bash
-# Runs every benchmark; each prints its own table and method.
-# Usage: bench.sh DIRECTORY-OF-THE-BINARIES
-# Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed.
+# Runs the benchmarks with the settings that docs/reference/benchmarks.md quotes; each prints its own table.
+# Usage: [BENCHES="signalling services"] bench.sh DIRECTORY-OF-THE-BINARIES
+# Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed. A benchmark that fails does
+# not stop the others.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-tests/scripts/deps.sh bench
-export SBC_BIN
-SBC_BIN=$(realpath "$1")
-for bench in ${BENCHES:-sbc-core:message sbc-core:instructions sbc-core:transaction sbc-core:routing sbc-core:guard \
-    sbc-core:registrar sbc-node:cdr sbc-node:policy media-crypto:handshake media-anchor:relay media-anchor:kernel \
-    media-anchor:srtp media-anchor:services media-dsp:codecs media-dsp:quality sbc-history:search \
-    sbc-cluster:replication sbc-tests:signalling sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers \
-    sbc-tests:copies sbc-tests:configuration sbc-tests:import sbc-tests:capacity sbc-tests:overload sbc-tests:bots \
-    sbc-tests:queues sbc-tests:witness sbc-tests:cells sbc-prepaid:calls}; do
-    echo
-    echo "== $bench"
-    if [ "$bench" = media-dsp:quality ]; then
-        cargo build -q -p media-dsp --example transcode
-        PYTHONPATH=target/pypi tests/scripts/quality.py target/debug/examples/transcode
+
+# The name of a benchmark, its variables in upper case, and its arguments in lower case. A name that two packages
+# have runs the benchmarks of both.
+runs=(
+    "signalling SYSTEMS=sbc,kamailio,siphon RATES=500,1000 BENCH_SECONDS=4"
+    "signalling SYSTEMS=sbc,sbc-history,sbc-shards-2,sbc-shards-4,sbc-shards-8 RATES=100,500 BENCH_SECONDS=4"
+    "signalling SYSTEMS=sbc-media,kamailio-rtpengine RATES=500 BENCH_SECONDS=4"
+    "signalling SYSTEMS=sbc-proxy,kamailio-tm,sbc-stateless,kamailio-forward RATES=500,2000 BENCH_SECONDS=3"
+    "signalling SYSTEMS=sbc,sbc-script RATES=2000 BENCH_SECONDS=5"
+    "cdr RATES=200,500,2000 BENCH_SECONDS=3"
+    policy routing message transaction instructions calls
+    "kernel cpu rate memory latency flows=1,1000"
+    "relay calls=500,1000 seconds=2"
+    "srtp seconds=2"
+    services sizing codecs quality handshake
+    "bots BOT_CALLS=200,600 BENCH_SECONDS=6"
+    "queues QUEUE_CALLERS=4000 QUEUE_DIRECTIONS=sendrecv BENCH_SECONDS=8"
+    "registrar PHASES=digest,memory,refresh,restart ROUNDS=5 USERS=60000 REFRESH_SECONDS=30"
+    "registrar PHASES=subscriptions LOG=yes REFRESHES=20000"
+    "memory RATE=1500"
+    "capacity ROUNDS=3"
+    "copies BENCH_SECONDS=6"
+    answers
+    "replication PARTS=writes,catchup CALLS=20000"
+    "witness WITNESS_CALLS=2000"
+    "overload BENCH_SECONDS=10"
+    "cells ROUNDS=5 BENCH_SECONDS=10"
+    configuration import
+    "guard ROUNDS=1 BENCH_SECONDS=5"
+    "siege BENCH_SECONDS=5"
+    search
+)
+
+# Each command selects the whole workspace. With single packages, their features would differ, and cargo would compile
+# many crates again for each.
+run() {
+    local name=$1 word variables=() arguments=()
+    shift
+    for word; do
+        if [[ $word = [[:upper:]]* ]]; then variables+=("$word"); else arguments+=("$word"); fi
+    done
+    if [ "$name" = quality ]; then
+        PYTHONPATH=target/pypi tests/scripts/quality.py target/release/examples/transcode
     else
-        cargo bench -q -p "${bench%%:*}" --bench "${bench##*:}"
+        env "${variables[@]}" cargo bench -q --workspace --bench "$name" -- "${arguments[@]}"
     fi
+}
+
+chosen=()
+targets=(--bins --example transcode)
+for line in "${runs[@]}"; do
+    name=${line%% *}
+    [[ " ${BENCHES:-$name} " = *" $name "* ]] || continue
+    chosen+=("$line")
+    [ "$name" = quality ] || targets+=(--bench "$name")
 done
+if [ ${#chosen[@]} = 0 ]; then
+    echo "bench: BENCHES names none of: $(printf '%s\n' "${runs[@]%% *}" | sort -u | xargs)" >&2
+    exit 2
+fi
+
+tests/scripts/deps.sh bench
+cargo build --release --workspace "${targets[@]}"
+SBC_BIN=$(realpath -e "$1")
+export SBC_BIN
+
+failed=()
+for line in "${chosen[@]}"; do
+    printf '\n== %s\n' "$line"
+    read -ra words <<<"$line"
+    run "${words[@]}" || failed+=("$line")
+done
+if [ ${#failed[@]} != 0 ]; then
+    printf 'bench: failed: %s\n' "${failed[@]}" >&2
+    exit 1
+fi

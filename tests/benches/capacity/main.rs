@@ -15,6 +15,7 @@
 //! | `standing` | two clusters, one of which has `STANDING` calls up |
 //! | `audio` | as `three`, for calls of three minutes. They are relayed in userspace, because the kernel's relay is counted for no process |
 
+#[path = "../support/peers.rs"]
 mod peers;
 mod system;
 

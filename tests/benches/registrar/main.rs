@@ -191,7 +191,9 @@ impl Phones {
     fn all(&mut self, users: usize, expires: u32, window: usize) {
         let mut under_way: HashMap<usize, Instant> = HashMap::new();
         let (mut next, mut done) = (0, 0);
+        let began = Instant::now();
         while done < users {
+            assert!(began.elapsed() < PHASE_MAX, "{done} of {users} users have registered");
             while under_way.len() < window && next < users {
                 self.register(next, expires, "");
                 under_way.insert(next, Instant::now());
@@ -237,7 +239,9 @@ impl Phones {
         self.socket.set_nonblocking(true).expect("socket");
         let mut tally = Tally::default();
         let mut waiting: VecDeque<(usize, Instant)> = VecDeque::new();
+        let began = Instant::now();
         while !over(&tally) {
+            assert!(began.elapsed() < PHASE_MAX, "the phase does not end: {tally:?}");
             let until = due(&tally);
             let mut idle = tally.sent >= until;
             for _ in 0..until.saturating_sub(tally.sent).min(64) {
@@ -314,6 +318,8 @@ impl Phones {
 
 /// The time after which a request without an answer is repeated.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// A phase that takes longer has failed, for example because the node has died.
+const PHASE_MAX: Duration = Duration::from_mins(15);
 
 /// Counts REGISTERs by result.
 #[derive(Clone, Copy, Debug, Default)]

@@ -18,9 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, UPDATE";
 
 /// One end of all calls.
-struct End {
+pub(crate) struct End {
     sip: UdpSocket,
-    rtp: UdpSocket,
+    pub(crate) rtp: UdpSocket,
 }
 
 /// An answered call, as its caller knows it.
@@ -35,13 +35,15 @@ struct Dialog {
 pub(crate) struct Wave {
     dialogs: Vec<Dialog>,
     /// The SBC's media ports for the callers, and for the callees.
-    ports: [Vec<SocketAddr>; 2],
+    pub(crate) ports: [Vec<SocketAddr>; 2],
     packets: u16,
 }
 
 pub(crate) struct Peers {
-    caller: End,
-    callee: End,
+    pub(crate) caller: End,
+    pub(crate) callee: End,
+    /// The callers' media description in SDP. The callees answer with PCMA.
+    pub(crate) offer: String,
     pub(crate) calls: u64,
 }
 
@@ -81,14 +83,15 @@ impl End {
 impl Peers {
     pub(crate) fn new(net: &Net) -> Peers {
         let (caller, callee) = (End::new(&net.ns("out"), CALLER), End::new(&net.ns("in"), CALLEE));
-        Peers { caller, callee, calls: 0 }
+        let offer = audio("RTP/AVP", &[(8, "PCMA/8000"), (0, "PCMU/8000")]);
+        Peers { caller, callee, offer, calls: 0 }
     }
 
     /// Sets up `count` calls, in equal parts at the addresses `nodes`.
     pub(crate) fn dial(&mut self, nodes: &[SocketAddr], count: usize) -> Wave {
         let first = self.calls;
         for node in nodes.iter().cycle().take(count) {
-            self.caller.send(invite(self.calls, *node).as_bytes(), *node);
+            self.caller.send(invite(self.calls, *node, &self.offer).as_bytes(), *node);
             self.calls += 1;
         }
         let mut wave = Wave { dialogs: Vec::new(), ports: Default::default(), packets: 0 };
@@ -123,7 +126,7 @@ impl Peers {
         self.callee.send(&begin(180).finish(), node);
         let mut ok = begin(200);
         ok.header(HeaderName::Allow, ALLOW);
-        let answer = session(CALLEE, self.calls, &[(8, "PCMA")]);
+        let answer = session(CALLEE, self.calls, &audio("RTP/AVP", &[(8, "PCMA/8000")]));
         self.callee.send(&ok.finish_with("application/sdp", answer.as_bytes()), node);
     }
 
@@ -181,7 +184,7 @@ fn media_port(message: &Message) -> SocketAddr {
     SocketAddr::new(sdp::first_address(message.body()).expect("an address"), port)
 }
 
-fn invite(number: u64, node: SocketAddr) -> String {
+fn invite(number: u64, node: SocketAddr, offer: &str) -> String {
     let contact = format!("sip:+12025550199@{node}");
     let dialog = Dialog { number, node, to: format!("<{contact}>"), contact };
     let headers = format!(
@@ -189,7 +192,7 @@ fn invite(number: u64, node: SocketAddr) -> String {
          Supported: replaces\r\nP-Asserted-Identity: <sip:+12025550100@{CALLER}>\r\n\
          Content-Type: application/sdp\r\n"
     );
-    request("INVITE", 1, &dialog, &headers, &session(CALLER, number, &[(8, "PCMA"), (0, "PCMU")]))
+    request("INVITE", 1, &dialog, &headers, &session(CALLER, number, offer))
 }
 
 fn request(method: &str, seq: u32, dialog: &Dialog, headers: &str, body: &str) -> String {
@@ -203,13 +206,17 @@ fn request(method: &str, seq: u32, dialog: &Dialog, headers: &str, body: &str) -
     )
 }
 
-fn session(host: &str, id: u64, codecs: &[(u8, &str)]) -> String {
+fn session(host: &str, id: u64, media: &str) -> String {
+    format!("v=0\r\no=- {id} 1 IN IP4 {host}\r\ns=-\r\nc=IN IP4 {host}\r\nt=0 0\r\n{media}")
+}
+
+/// A media description with telephone events, and these payload types with their `rtpmap`.
+pub(crate) fn audio(profile: &str, codecs: &[(u8, &str)]) -> String {
     let types: Vec<String> = codecs.iter().map(|(number, _)| number.to_string()).collect();
     let maps: Vec<String> =
-        codecs.iter().map(|(number, name)| format!("a=rtpmap:{number} {name}/8000\r\n")).collect();
+        codecs.iter().map(|(number, name)| format!("a=rtpmap:{number} {name}\r\n")).collect();
     format!(
-        "v=0\r\no=- {id} 1 IN IP4 {host}\r\ns=-\r\nc=IN IP4 {host}\r\nt=0 0\r\n\
-         m=audio {RTP_PORT} RTP/AVP {} 101\r\n{}a=rtpmap:101 telephone-event/8000\r\n\
+        "m=audio {RTP_PORT} {profile} {} 101\r\n{}a=rtpmap:101 telephone-event/8000\r\n\
          a=fmtp:101 0-15\r\na=ptime:20\r\na=sendrecv\r\n",
         types.join(" "),
         maps.concat()
