@@ -42,7 +42,7 @@ package: build ## the Debian package, in target/debian
 	deploy/debian/build.sh $(BIN)
 
 .PHONY: appliance release test-appliance as-root signing-key committed
-# With BIN=FOLDER on the command line, these targets and `bench` use its binaries instead of building them.
+# With BIN=FOLDER on the command line, these targets pack its binaries instead of building them.
 BUILD = $(if $(call given,BIN),,build)
 
 appliance: PROFILE = pgo
@@ -167,8 +167,9 @@ faults: ## the fault matrix of the cluster (FAULTS_CALLS, FAULTS_SIZES, FAULTS),
 fuzz: build-deps ## a minute of each fuzz target (needs cargo-fuzz and a nightly toolchain)
 	@tests/scripts/fuzz.sh
 
+# With BIN=FOLDER it measures the binaries there. bench.sh always builds those of target/release with the benchmarks.
 bench: PROFILE = pgo
-bench: build-deps $(BUILD) ## the benchmarks beside their peers, as root (BENCHES: names; BIN=target/release saves the shipped build)
+bench: build-deps $(BUILD) ## the benchmarks beside their peers, as root (BENCHES: names; BIN=target/release skips the PGO build)
 	@tests/scripts/bench.sh $(BIN)
 
 clean: ## remove what was built in this clone; the user's cache folder stays

@@ -61,10 +61,10 @@ for line in "${runs[@]}"; do
     chosen+=("$line")
     [ "$name" = quality ] || targets+=(--bench "$name")
 done
-if [ ${#chosen[@]} = 0 ]; then
-    echo "bench: BENCHES names none of: $(printf '%s\n' "${runs[@]%% *}" | sort -u | xargs)" >&2
-    exit 2
-fi
+known=$(printf '%s\n' "${runs[@]%% *}" | sort -u | xargs)
+for name in ${BENCHES:-}; do
+    [[ " $known " = *" $name "* ]] || { echo "bench: $name is none of: $known" >&2; exit 2; }
+done
 
 tests/scripts/deps.sh bench
 cargo build --release --workspace "${targets[@]}"

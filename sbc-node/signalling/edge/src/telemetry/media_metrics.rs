@@ -55,7 +55,7 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
         gauge "sbc_media_codec_load_percent" = totals.worker_load_percent;
         /// The load of the relay threads in the last second. They also transcode G.711 and G.722.
         gauge "sbc_media_relay_load_percent" = totals.relay_load_percent;
-        /// Packets dropped because the transcoding threads were too slow.
+        /// Packets dropped because the transcoding threads were too slow, or a sender far too fast.
         counter "sbc_media_codec_drops" = totals.worker_drops;
         /// Packets that could not be decoded.
         counter "sbc_media_bad_payloads" = totals.bad_payloads;
