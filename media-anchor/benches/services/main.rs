@@ -24,6 +24,8 @@ mod load;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
 mod netns;
+#[path = "../support/options.rs"]
+mod options;
 mod relays;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;
@@ -38,6 +40,7 @@ use load::LoadResult;
 use media_types::AudioCodec::{self, Amr, G722, G729, Opus, Pcma, Pcmu};
 use media_types::{AmrBand, AmrFormat};
 use netns::Net;
+use options::{number, text};
 use relays::Start;
 
 /// The processing of the calls of a row. Side B speaks A-law.
@@ -129,14 +132,6 @@ impl Row {
     }
 }
 
-fn option(name: &str) -> Option<String> {
-    std::env::args().find_map(|arg| Some(arg.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
-}
-
-fn number(name: &str, default: usize) -> usize {
-    option(name).map_or(default, |value| value.parse().expect("a number"))
-}
-
 fn main() {
     // `cargo test --benches` only checks that the benchmark builds.
     if !std::env::args().any(|arg| arg == "--bench") || !netns::available("bench") {
@@ -146,7 +141,7 @@ fn main() {
     let time = Duration::from_secs(number("seconds", 3) as u64);
     let calls = |row: &Row| number("calls", 200) / row.one_in;
     let is_chosen = |row: &&Row| {
-        option("only").is_none_or(|list| list.split(',').any(|name| row.name.starts_with(name)))
+        text("only").is_none_or(|list| list.split(',').any(|name| row.name.starts_with(name)))
     };
     let mut rows: Vec<_> = ROWS.iter().filter(is_chosen).map(|row| (row, Vec::new())).collect();
     let net = Net::new();

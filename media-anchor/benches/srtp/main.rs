@@ -35,6 +35,8 @@ mod machine;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
 mod netns;
+#[path = "../support/options.rs"]
+mod options;
 mod relays;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;
@@ -45,6 +47,7 @@ use std::time::Duration;
 
 use load::LoadResult;
 use media_crypto::Suite;
+use options::{number, text};
 use relays::RelayKind;
 
 const SUITES: [(&str, Suite); 2] =
@@ -70,14 +73,6 @@ struct Table {
     suite: Suite,
     cipher_ns: Vec<f64>,
     rows: Vec<(&'static str, RelayKind, Vec<LoadResult>)>,
-}
-
-fn text(name: &str) -> Option<String> {
-    std::env::args().find_map(|arg| Some(arg.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
-}
-
-fn number(name: &str, default: usize) -> usize {
-    text(name).map_or(default, |value| value.parse().expect("a number"))
 }
 
 fn is_chosen(option: &str, name: &str) -> bool {
