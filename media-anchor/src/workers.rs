@@ -146,6 +146,18 @@ mod tests {
     }
 
     #[test]
+    fn each_job_goes_to_the_queue_of_its_worker() {
+        let (mut queues, _workers) = workers(&services(4));
+        for worker in [3, 1, 3] {
+            let mut job = Job::example(Instant::now());
+            job.worker = worker;
+            queues.push(job);
+        }
+        let lengths: Vec<usize> = queues.queues.iter().map(|(_, jobs)| jobs.len()).collect();
+        assert_eq!(lengths, [0, 1, 0, 2]);
+    }
+
+    #[test]
     fn no_call_is_converted_above_a_mean_load_of_80_percent() {
         let services = services(2);
         for loads in [&services.worker_loads, &services.relay_loads] {

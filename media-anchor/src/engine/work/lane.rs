@@ -26,8 +26,8 @@ const PAUSE_FRAME: Duration = Duration::from_millis(AmrFormat::FRAME_MS as u64);
 /// The frames between two packets in a pause of AMR.
 const PAUSE_FRAMES_MAX: u8 = 7;
 
-/// The relay thread runs a codec for at most one packet of a lane in this time, after a burst. One sender could
-/// otherwise take the thread from all other calls. The shortest packets in use last 5 ms.
+/// Rate limit for a lane that is transcoded on the relay thread: 250 packets a second, with bursts of 250. It keeps
+/// one flooding sender from delaying all other calls, and admits packet times down to 5 ms.
 const LIGHT_PACKET_EVERY: Duration = Duration::from_millis(4);
 const LIGHT_BURST: u32 = 250;
 
@@ -98,8 +98,8 @@ impl Input {
     }
 }
 
-/// A transcoder. Only one thread ever locks it: the relay thread if its codecs are light, else its
-/// worker.
+/// A transcoder. Only one thread ever locks it: the relay thread if all its codecs are G.711 or
+/// G.722, else its worker.
 #[derive(Debug)]
 pub(super) struct Lane {
     /// Distinguishes this lane from former lanes of the same direction.

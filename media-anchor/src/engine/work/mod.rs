@@ -444,7 +444,7 @@ impl Work {
         side: Side,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
-        // The packet came before the change to fax.
+        // Audio that was queued before the switch to T.38 must not reach the UDPTL port.
         if self.has_t38(Side::A) || self.has_t38(Side::B) {
             return;
         }

@@ -47,7 +47,15 @@ fn every_pair_of_codecs_carries_a_tone_both_ways() {
 }
 
 #[test]
-fn g711_and_g722_are_transcoded_without_a_worker() {
+fn g711_is_transcoded_without_a_worker() {
+    let mut call = Call::talking(transcoding(PCMA, PCMU), transcoding(PCMU, PCMA));
+    call.bench.jobs = Some(VecDeque::new());
+    call.run(100);
+    assert_eq!(tone_ms(&call.heard(Side::B), PCMU, 440.0), 100);
+}
+
+#[test]
+fn g711_and_g722_queue_no_jobs_for_workers() {
     for (a, b) in [(PCMA, PCMU), (G722, PCMA), (PCMU, G722)] {
         let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
         call.bench.jobs = Some(VecDeque::new());

@@ -134,7 +134,7 @@ mod vectors {
     fn each_difference_has_the_same_interval() {
         let vector = sse2::Predictor::default();
         let plain = scalar::Predictor::default();
-        for scale in (32..=16_384).step_by(584) {
+        for scale in (32..=16_384).step_by(292) {
             for sample in i16::MIN..=i16::MAX {
                 assert_eq!(vector.quantise(sample, scale), plain.quantise(sample, scale));
             }
