@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 use std::net::UdpSocket;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use sbc_kit::while_repeating;
 use sbc_tests::net::socket_in;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
@@ -105,19 +105,7 @@ fn phones_that_register_at_once_on_a_busy_machine_take_no_lease() {
     if !has_priority(three.node(holder)) {
         return sbc_tests::skip("a storm of registrations", "no right to raise priorities");
     }
-    let over = AtomicBool::new(false);
-    let unanswered = std::thread::scope(|scope| {
-        for _ in 0..OTHERS {
-            scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        let unanswered = storm(&three);
-        over.store(true, Ordering::Relaxed);
-        unanswered
-    });
+    let unanswered = while_repeating(OTHERS, std::hint::spin_loop, || storm(&three));
     assert_eq!(unanswered, 0, "phones without an answer");
     wait_for("all nodes to know all phones", LONG, || {
         let knows = |node: &Node| {

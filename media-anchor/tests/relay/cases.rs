@@ -435,15 +435,11 @@ fn commands_come_through_under_a_flood() {
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let stranger = bench.endpoint(66);
     let [to_a, to_b] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
-    let stop = std::sync::atomic::AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let socket = &stranger.rtp;
-        let stop = &stop;
-        scope.spawn(move || {
-            while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                socket.send_to(&[0x55; 1200], to_a.rtp).expect("sends");
-            }
-        });
+    let socket = &stranger.rtp;
+    let flood = || {
+        socket.send_to(&[0x55; 1200], to_a.rtp).expect("sends");
+    };
+    sbc_kit::while_repeating(1, flood, || {
         until("the flood is there", || {
             bench.anchor.totals().dropped_for(DropReason::Garbage) > 100
         });
@@ -457,7 +453,6 @@ fn commands_come_through_under_a_flood() {
             let sent = bob.send(to_b.rtp);
             assert_eq!(alice.receive(), (sent, to_a.rtp), "other ports are served");
         }
-        stop.store(true, std::sync::atomic::Ordering::Relaxed);
     });
 }
 

@@ -10,8 +10,6 @@ mod services;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use media_anchor::{InterfaceId, Latch, SessionId, Side, SideSpec, StreamKind};
 use support::{Bench, until};
 
@@ -61,18 +59,25 @@ fn a_flood_at_one_port_takes_no_datagram_from_the_others() {
     bench.handle.open(flooded, None).expect("opens");
     let spec = SideSpec { interface: InterfaceId(0), ipv6: false, group: 0 };
     let port = bench.handle.bind(flooded, 0, StreamKind::Audio, Side::A, spec).expect("binds").rtp;
-    let stop = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !stop.load(Ordering::Relaxed) {
+    let mut flood = 0;
+    let mut spoken = 0;
+    while bench.anchor.totals().flooded <= 10_000 || spoken < 500 {
+        assert!(flood < 1_000_000, "the port has no limit");
+        // A burst is six times the port's share. The relay catches up after each burst, because on a busy machine
+        // it may be too slow even for that share.
+        let mut packets = Vec::new();
+        for _ in 0..64 {
+            for _ in 0..96 {
                 stranger.send_to(&[0x55; 1200], port).expect("sends");
+                flood += 1;
             }
-        });
-        until("the port has had its share", || bench.anchor.totals().flooded > 10_000);
-        for _ in 0..500 {
-            let sent = alice.send(to_a.rtp);
-            assert_eq!(bob.receive().0, sent);
+            packets.push(alice.send(to_a.rtp));
         }
-        stop.store(true, Ordering::Relaxed);
-    });
+        for sent in packets {
+            assert_eq!(bob.receive().0, sent);
+            spoken += 1;
+        }
+    }
+    // The common socket has not overflowed: the relay reads every datagram that the limit has let through.
+    bench.judged(flood - bench.anchor.totals().flooded + spoken);
 }

@@ -3,7 +3,6 @@
 
 use std::io::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -122,24 +121,14 @@ fn lapses(three: &Three) -> u64 {
 
 /// Keeps every processor busy twice over, and the disk of `dir` with writes and syncs.
 fn keep_busy(dir: &Path, time: Duration) {
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
+    let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+    sbc_kit::while_repeating(threads, std::hint::spin_loop, || {
         let began = Instant::now();
         let block = vec![0x5b; 64 << 20];
-        let mut written = Ok(());
-        while began.elapsed() < time && written.is_ok() {
-            written = std::fs::File::create(dir.join("busy"))
-                .and_then(|mut file| file.write_all(&block).and_then(|()| file.sync_all()));
+        while began.elapsed() < time {
+            let mut file = std::fs::File::create(dir.join("busy")).expect("a file");
+            file.write_all(&block).and_then(|()| file.sync_all()).expect("the disk takes writes");
         }
-        is_over.store(true, Ordering::Relaxed);
-        written.expect("the disk takes writes");
     });
 }
 

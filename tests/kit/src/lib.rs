@@ -5,6 +5,7 @@
 //! Only the digest comes from the product.
 
 mod admin;
+mod background;
 pub mod certificates;
 pub mod command;
 pub mod dialog;
@@ -19,5 +20,6 @@ pub mod ports;
 pub mod proc;
 mod wait;
 
+pub use background::while_repeating;
 pub use noise::{damaged, noise};
 pub use wait::{PATIENCE, again, eventually, scaled, until, wait_for};
