@@ -22,6 +22,8 @@ const CALLS_MAX: u32 = 10_000;
 const TIME_MAX: Duration = Duration::from_secs(20);
 /// The time for emergency calls that cannot refuse their change. An operator may be mending an outage.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
+/// How often the history is read at most for one replay.
+const READINGS_MAX: usize = 5;
 
 /// One replay of past calls at a time, because each holds two configurations in memory. The others
 /// are bounded by the queues of changes, and must not wait for a plan.
@@ -45,7 +47,7 @@ pub(crate) async fn replay(
             return Err(Status::unavailable("other replays keep the node busy"));
         };
         turn = Some(own);
-        past = past_calls(context, now_ms).await;
+        past = read_whole(began + TIME_MAX / 2, || past_calls(context, now_ms)).await;
     } else if options.accept_losses {
         time = REPORT_TIME_MAX;
     }
@@ -119,6 +121,21 @@ struct Past {
     is_cut_short: bool,
 }
 
+/// Repeats a reading that was cut short, up to `until`.
+///
+/// A query of the history has far less time than a replay, so a cold disk or a brief stall would refuse the change.
+/// The next reading finds the files in the page cache.
+async fn read_whole<F: Future<Output = Past>>(until: Instant, mut read: impl FnMut() -> F) -> Past {
+    let mut past = read().await;
+    for _ in 1..READINGS_MAX {
+        if !past.is_cut_short || Instant::now() >= until {
+            break;
+        }
+        past = read().await;
+    }
+    past
+}
+
 async fn past_calls(context: &Arc<Context>, now_ms: u64) -> Past {
     let request = pb::SampleCallsRequest {
         local: false,
@@ -147,4 +164,31 @@ async fn past_calls(context: &Arc<Context>, now_ms: u64) -> Past {
         gaps.push("no past call was played: the history has none of the last day".to_owned());
     }
     Past { sample, gaps, is_cut_short }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Returns the number of readings, and whether the result is cut short.
+    fn readings(until: Instant, cut_short: usize) -> (usize, bool) {
+        let mut count = 0;
+        let reading = read_whole(until, || {
+            count += 1;
+            std::future::ready(Past { is_cut_short: count <= cut_short, ..Past::default() })
+        });
+        let past = reading.now_or_never().expect("no reading waits");
+        (count, past.is_cut_short)
+    }
+
+    #[test]
+    fn a_reading_of_the_history_that_was_cut_short_is_repeated_within_limits() {
+        let later = Instant::now() + Duration::from_hours(1);
+        assert_eq!(readings(later, 0), (1, false));
+        assert_eq!(readings(later, 2), (3, false));
+        assert_eq!(readings(later, usize::MAX), (READINGS_MAX, true));
+        assert_eq!(readings(Instant::now(), 2), (1, true));
+    }
 }
