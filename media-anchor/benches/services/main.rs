@@ -31,6 +31,8 @@ mod relays;
 mod rtpengine;
 #[path = "../support/sides.rs"]
 mod sides;
+#[path = "../support/talk.rs"]
+mod talk;
 #[path = "../support/voice.rs"]
 mod voice;
 

@@ -26,8 +26,8 @@ pub(crate) trait Relay: Send {
 /// Starts a relay with a service.
 pub(crate) type Start = fn(&Net, Service) -> Option<Box<dyn Relay>>;
 
-pub(crate) fn format(codec: AudioCodec) -> AudioFormat {
-    AudioFormat { payload_type: codec.static_payload_type().unwrap_or(111), codec }
+fn format(codec: AudioCodec) -> AudioFormat {
+    AudioFormat { payload_type: crate::talk::payload_type(codec), codec }
 }
 
 struct Ours {

@@ -5,7 +5,7 @@ use std::f64::consts::TAU;
 use media_dsp::{Encoder, Rate};
 use media_types::AudioCodec;
 
-const PACKETS: usize = 100;
+pub(crate) const PACKETS: usize = 100;
 
 /// Two seconds of the voice in a codec, in payloads of 20 ms.
 pub(crate) fn payloads(codec: AudioCodec) -> Vec<Vec<u8>> {
@@ -20,7 +20,7 @@ pub(crate) fn payloads(codec: AudioCodec) -> Vec<Vec<u8>> {
 
 /// A voice without pauses: harmonics of a gliding pitch, in syllables, with a little noise.
 #[expect(clippy::cast_possible_truncation, reason = "the amplitude fits")]
-fn voice() -> Vec<i16> {
+pub(crate) fn voice() -> Vec<i16> {
     let (mut phase, mut noise) = (0.0, 1u32);
     let sample = |n: u32| {
         let second = f64::from(n) / 8_000.0;

@@ -7,43 +7,23 @@
 //! The input is generated, and resembles speech only in its pitch, its syllables and its level. Each figure is the
 //! best of many short rounds, which take turns, so that other work on the machine affects all codecs alike.
 
-use std::f64::consts::TAU;
+#[path = "../../benches/support/voice.rs"]
+mod voice;
+
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use audio_codec::g722::{G722Decoder, G722Encoder};
 use media_dsp::{Decoder, Encoder, Rate, Resampler, load_amr};
 use media_types::{AmrBand, AmrFormat, AudioCodec};
+use voice::{PACKETS, payloads, voice};
 
-const ROUNDS: usize = 200;
-const PACKETS: usize = 50;
+const ROUNDS: usize = 100;
 /// The samples of 20 ms at 8 kHz.
 const FRAME: usize = 160;
 
 /// Processes all packets once.
 type Round = Box<dyn FnMut()>;
-
-#[expect(clippy::cast_possible_truncation, reason = "the values are within 16 bits")]
-fn voice() -> Vec<i16> {
-    let sample = |index| {
-        let seconds = index as f64 / 8_000.0;
-        let phase = TAU * 150.0 * seconds + 20.0 * (TAU * seconds).sin();
-        let harmonics = (1..=20).map(f64::from).map(|nth| (nth * phase).sin() / nth);
-        let noise = (index as f64 * index as f64).sin() / 20.0;
-        (3_000.0 * (1.1 + (TAU * 4.0 * seconds).sin()) * (harmonics.sum::<f64>() + noise)) as i16
-    };
-    (0..PACKETS * FRAME).map(sample).collect()
-}
-
-fn payloads(codec: AudioCodec) -> Vec<Vec<u8>> {
-    let mut encoder = Encoder::new(codec, Rate::Narrow);
-    let encode = |frame| {
-        let mut payload = Vec::new();
-        encoder.encode(frame, &mut payload);
-        payload
-    };
-    voice().chunks(FRAME).map(encode).collect()
-}
 
 fn ours(codec: AudioCodec, decoded: Rate) -> [Round; 2] {
     let mut decoder = Decoder::new(codec, decoded);

@@ -1,32 +1,33 @@
 //! Measures the concurrent calls that one core carries, as users run a node: with its firewall, CDRs and history.
 //!
-//! The node has core 0 to itself, and receive packet steering (RPS) makes that core do the kernel's work for the
-//! node's packets too. The callers and callees run on core 1, and send 50 packets a second each. The cost of a call
-//! is the time in which core 0 is not idle: for the audio, plus the set-up and the end of a call of three minutes.
-//! The cost of the idle node is subtracted. The rows take turns, and medians are printed.
+//! The node has core 0 to itself. The callers and callees run on core 1, and send 50 packets a second each. The cost
+//! of a call is its audio, plus the set-up and the end of a call of three minutes. It is the CPU time of the node's
+//! process beyond the idle node's, plus the time of the node's kernel. Over veth, that kernel runs on the sender's
+//! clock, so the sender's own cost is measured too and subtracted (`audio.rs`). The rows take turns, and medians are
+//! printed.
 //!
 //! `SIZING_CALLS`, `ROUNDS` and `BENCH_SECONDS` change the run. `ROWS` chooses rows by the beginnings of their names.
 //! Nothing else may run on the machine.
 
-mod idle;
+mod audio;
 #[path = "../support/peers.rs"]
 #[expect(dead_code, reason = "shared with the benchmark `capacity`")]
 mod peers;
 mod rig;
+#[path = "../../../media-anchor/benches/support/talk.rs"]
 mod talk;
 #[path = "../../../media-anchor/benches/support/voice.rs"]
 mod voice;
 
 use std::time::{Duration, Instant};
 
-use idle::idle_time;
+use audio::Audio;
 use media_types::AudioCodec::{self, Amr, G722, G729, Opus, Pcma, Pcmu};
 use media_types::{AmrBand, AmrFormat};
 use peers::Peers;
 use rig::Rig;
 use sbc_tests::can_make_namespaces;
 use sbc_tests::load::{env, median, number};
-use talk::Talk;
 
 const CALL_SECONDS: f64 = 180.0;
 /// The time in which flows enter the kernel, and in which CDRs and history are written.
@@ -62,59 +63,72 @@ const ROWS: [Row; 11] = [
 ];
 
 struct Round {
-    /// Shares of core 0.
-    load: f64,
+    /// Shares of a core.
     audio_per_call: f64,
     signalling_per_call: f64,
-    lost: f64,
+    /// The part of `audio_per_call` that the node's kernel spends on arriving packets.
+    kernel_per_call: f64,
+    /// The share of the packets that userspace has relayed.
+    in_userspace: f64,
+    lost_percent: f64,
 }
 
-/// The wall time of `work`, and the part of it in which core 0 was busy, in seconds.
+impl Round {
+    fn per_call(&self) -> f64 {
+        self.audio_per_call + self.signalling_per_call
+    }
+}
+
+/// The wall time of `work`, and the CPU time of the node's process meanwhile, in seconds.
 struct Busy {
     wall: f64,
-    busy: f64,
+    cpu: f64,
 }
 
 impl Busy {
-    fn during<T>(work: impl FnOnce() -> T) -> (Busy, T) {
-        let idle_before = idle_time();
+    fn during<T>(rig: &Rig, work: impl FnOnce() -> T) -> (Busy, T) {
+        let cpu_before = rig.cpu();
         let began = Instant::now();
         let result = work();
-        let wall = began.elapsed().as_secs_f64();
-        (Busy { wall, busy: wall - (idle_time() - idle_before).as_secs_f64() }, result)
+        (Busy { wall: began.elapsed().as_secs_f64(), cpu: rig.cpu() - cpu_before }, result)
     }
 
-    /// The busy seconds beyond those of the idle node.
+    /// The CPU seconds beyond the idle node's.
     fn above(&self, idle: &Busy) -> f64 {
-        self.busy - self.wall * idle.busy / idle.wall
+        self.cpu - self.wall * idle.cpu / idle.wall
     }
 }
 
 fn measure(row: &Row, calls: usize, time: Duration) -> Round {
     let rig = Rig::new(row);
+    let sinks = rig.sinks();
     let mut peers = Peers::new(&rig.net);
-    peers.offer = talk::offer(row);
+    peers.offer = audio::offer(row);
     // The first call loads codecs and opens files.
     let first = peers.dial(&[Rig::ADDRESS], 1);
     peers.hang_up(&first);
     std::thread::sleep(SETTLING);
-    let (idle, ()) = Busy::during(|| std::thread::sleep(SETTLING));
-    assert!(idle.busy < idle.wall / 2.0, "other programs use core 0");
+    let (idle, ()) = Busy::during(&rig, || std::thread::sleep(SETTLING));
 
-    let (set_up, wave) = Busy::during(|| peers.dial(&[Rig::ADDRESS], calls));
-    let mut talk = Talk::new(row, &peers, &wave);
-    talk.run(SETTLING);
-    let (audio, lost) = Busy::during(|| talk.run(time));
-    let (end, ()) = Busy::during(|| {
+    let (set_up, wave) = Busy::during(&rig, || peers.dial(&[Rig::ADDRESS], calls));
+    let relayed_before = rig.relayed_in_userspace();
+    let mut audio = Audio::new(row, &peers, &wave, &sinks);
+    let warm_up = audio.run(SETTLING);
+    let (talking, counts) = Busy::during(&rig, || audio.run(time));
+    let relayed = rig.relayed_in_userspace() - relayed_before;
+    let (end, ()) = Busy::during(&rig, || {
         peers.hang_up(&wave);
         std::thread::sleep(SETTLING);
     });
     rig.assert_recorded(calls + 1);
+    let call_seconds = time.as_secs_f64() * calls as f64;
+    let kernel = counts.sending.as_secs_f64();
     Round {
-        load: audio.busy / audio.wall,
-        audio_per_call: audio.above(&idle) / audio.wall / calls as f64,
+        audio_per_call: (talking.above(&idle) + kernel) / call_seconds,
         signalling_per_call: (set_up.above(&idle) + end.above(&idle)) / CALL_SECONDS / calls as f64,
-        lost,
+        kernel_per_call: kernel / call_seconds,
+        in_userspace: relayed / (warm_up.sent + counts.sent) as f64,
+        lost_percent: counts.lost_percent(),
     }
 }
 
@@ -122,7 +136,6 @@ fn main() {
     if !can_make_namespaces("sizing") {
         return;
     }
-    idle::watch_core_0();
     let time = Duration::from_secs(number("BENCH_SECONDS", "4"));
     let calls =
         |row: &Row| usize::try_from(number("SIZING_CALLS", "300") / row.one_in).expect("few");
@@ -134,18 +147,21 @@ fn main() {
             rounds.push(measure(row, calls(row), time));
         }
     }
-    println!("| calls | measured with | load, % | lost, % | signalling, % | calls per core |");
-    println!("|---|---|---|---|---|---|");
+    println!(
+        "| calls | measured with | in userspace, % | lost, % | receiving in the kernel, % | signalling, % | calls per core |"
+    );
+    println!("|---|---|---|---|---|---|---|");
     for (row, rounds) in rows {
         let of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure));
         println!(
-            "| {} | {} | {:.0} | {:.1} | {:.1} | {:.0} |",
+            "| {} | {} | {:.0} | {:.1} | {:.0} | {:.1} | {:.0} |",
             row.name,
             calls(row),
-            of(|it| 100.0 * it.load),
-            of(|it| 100.0 * it.lost),
-            of(|it| 100.0 * it.signalling_per_call / (it.audio_per_call + it.signalling_per_call)),
-            of(|it| 1.0 / (it.audio_per_call + it.signalling_per_call)),
+            of(|it| 100.0 * it.in_userspace),
+            of(|it| it.lost_percent),
+            of(|it| 100.0 * it.kernel_per_call / it.per_call()),
+            of(|it| 100.0 * it.signalling_per_call / it.per_call()),
+            of(|it| 1.0 / it.per_call()),
         );
     }
 }

@@ -1,14 +1,17 @@
 //! A node on core 0, behind its firewall, between the networks of the callers and the callees.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use sbc_kit::command::{in_namespace, run, with_input};
-use sbc_tests::net::{Net, nft};
+use sbc_kit::command::run;
+use sbc_tests::net::{Net, ip, nft, socket_in};
 use sbc_tests::node::{Node, sbc_node, write_config};
-use sbc_tests::usage::run_on;
+use sbc_tests::usage::{Usage, run_on};
 use tempfile::TempDir;
 
 use crate::Row;
+
+/// For the callers and the callees: a socket, and an address whose packets the node's kernel drops at once.
+pub(crate) type Sinks = [(UdpSocket, SocketAddr); 2];
 
 pub(crate) struct Rig {
     node: Node,
@@ -27,14 +30,6 @@ impl Rig {
         let net = Net::new(&["out", "sbc", "in"]);
         net.link("out", "10.1.0.10/24", "sbc", "10.1.0.1/24");
         net.link("in", "10.2.0.10/24", "sbc", "10.2.0.1/24");
-        for (name, peer, core) in
-            [("sbc", "out", 0), ("sbc", "in", 0), ("out", "sbc", 1), ("in", "sbc", 1)]
-        {
-            let file = format!("/sys/class/net/to-{peer}/queues/rx-0/rps_cpus");
-            let mask = format!("{}", 1 << core);
-            let (code, said) = with_input(in_namespace(&net.ns(name), "tee").arg(file), &mask);
-            assert_eq!(code, 0, "the kernel needs RPS: {said}");
-        }
         let dir = tempfile::tempdir().expect("temporary directory");
         let config = config(row);
         nft(&net.ns("sbc"), &run(sbc_node(&["firewall"]).arg(write_config(dir.path(), &config))));
@@ -42,6 +37,26 @@ impl Rig {
         let node = Node::start(&net.ns("sbc"), dir.path(), "sbc", &config);
         run_on(&[1]);
         Rig { node, net, dir, is_recorded: row.is_recorded }
+    }
+
+    pub(crate) fn sinks(&self) -> Sinks {
+        [("out", 1), ("in", 2)].map(|(name, subnet)| {
+            let ns = self.net.ns(name);
+            // The frames cross the link, and nobody has their MAC address.
+            ip(&format!("-n {ns} neigh add 10.{subnet}.0.99 lladdr 02:00:00:00:00:99 dev to-sbc"));
+            let socket = socket_in(&ns, &format!("10.{subnet}.0.10:0"));
+            (socket, SocketAddr::from(([10, subnet, 0, 99], 9)))
+        })
+    }
+
+    /// The CPU seconds of the node's process so far.
+    pub(crate) fn cpu(&self) -> f64 {
+        Usage::of(&self.node).all() / 1e6
+    }
+
+    /// The number of packets that the node has relayed in userspace so far.
+    pub(crate) fn relayed_in_userspace(&self) -> f64 {
+        self.node.sum("sbc_media_relayed_datagrams_total")
     }
 
     /// Checks that the measured time includes each call's CDR and recording.
