@@ -78,6 +78,10 @@ fn a_flood_at_one_port_takes_no_datagram_from_the_others() {
             spoken += 1;
         }
     }
-    // The common socket has not overflowed: the relay reads every datagram that the limit has let through.
-    bench.judged(flood - bench.anchor.totals().flooded + spoken);
+    // The relay has read exactly the datagrams that the limit let through: none was lost in the common socket, and
+    // none beyond the limit entered it.
+    let let_through = flood - bench.anchor.totals().flooded + spoken;
+    bench.judged(let_through);
+    let totals = bench.anchor.totals();
+    assert_eq!(totals.relayed + totals.dropped.iter().sum::<u64>(), let_through);
 }

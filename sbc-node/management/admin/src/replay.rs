@@ -22,7 +22,7 @@ const CALLS_MAX: u32 = 10_000;
 const TIME_MAX: Duration = Duration::from_secs(20);
 /// The time for emergency calls that cannot refuse their change. An operator may be mending an outage.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
-/// How often the history is read at most for one replay.
+/// The maximum number of readings of the history for one replay.
 const READINGS_MAX: usize = 5;
 
 /// One replay of past calls at a time, because each holds two configurations in memory. The others
