@@ -17,14 +17,16 @@
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use sbc_kit::command::{in_namespace, stdout};
 use sbc_kit::node::sbcctl;
-use sbc_tests::load::{calls_in, cpu, end, env, median, number, pinned, pinned_node, udp_sockets};
+use sbc_tests::load::{
+    Pinned, calls_in, cpu, env, median, number, pinned, pinned_node, udp_sockets,
+};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{root, wait_for};
 
@@ -99,7 +101,7 @@ impl Bench {
     fn run(&self, system: &str) -> Option<Row> {
         let mut sut = vec![self.start(system)?];
         wait_for("the system to listen", Duration::from_secs(30), || {
-            assert!(sut[0].try_wait().expect("wait").is_none(), "{system} ended at start");
+            assert!(sut[0].exit_status().is_none(), "{system} ended at start");
             self.bound(5080).then_some(())
         });
         let (cpu0, in0) = (cpu(&sut), self.datagrams());
@@ -116,7 +118,7 @@ impl Bench {
         // The kernel's counters are read twice a second.
         std::thread::sleep(Duration::from_millis(1_100));
         let kernel_per_s = (kernel() - dropped) / seconds;
-        end(&mut sut[0]);
+        sut[0].end();
         let spent = ((cpu2 - cpu1) - (cpu1 - cpu0)).max(0.0);
         let reached_per_s = ((in2 - in1) - (in1 - in0)).max(0.0) / seconds;
         let share = spent / seconds;
@@ -144,7 +146,7 @@ impl Bench {
         Some(row)
     }
 
-    fn start(&self, system: &str) -> Option<Child> {
+    fn start(&self, system: &str) -> Option<Pinned> {
         let (ns, dir) = (self.net.ns("sut"), self.dir.path());
         if system == "kamailio" {
             Command::new("kamailio").arg("-v").output().ok()?;

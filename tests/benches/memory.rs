@@ -8,12 +8,11 @@
 //! callers and one for callees.
 
 use std::fmt::Write as _;
-use std::process::Child;
 use std::time::Duration;
 
 use sbc_kit::command::stdout;
 use sbc_kit::node::sbcctl;
-use sbc_tests::load::{end, env, pinned, pinned_node, resident_kib, udp_bound};
+use sbc_tests::load::{Pinned, env, pinned, pinned_node, resident_kib, udp_bound};
 use sbc_tests::{root, wait_for};
 
 /// In lane n, the caller at port 6060 + n uses the SBC's port 5080 + n.
@@ -78,7 +77,7 @@ fn measure(name: &str, config: &str, lanes: u64, calls: u64, rate: u64) {
     let before = resident_kib(node.id());
     let hold = (calls / rate + 30) * 1000;
     let (rate_each, calls_each) = (rate / lanes, calls / lanes);
-    let mut callers: Vec<Child> = (0..lanes)
+    let mut callers: Vec<Pinned> = (0..lanes)
         .map(|lane| {
             let load = format!("-s 1000 -r {rate_each} -m {calls_each} -l {calls_each} -d {hold}");
             let ports = format!("-p {} 127.0.0.1:{}", 6060 + lane, 5080 + lane);
@@ -95,12 +94,12 @@ fn measure(name: &str, config: &str, lanes: u64, calls: u64, rate: u64) {
     });
     let full = resident_kib(node.id());
     for caller in &mut callers {
-        caller.wait().expect("sipp");
+        caller.wait();
     }
     wait_for("all calls to be over", Duration::from_secs(60), || (up() == 0).then_some(()));
     let after = resident_kib(node.id());
-    end(&mut uas);
-    end(&mut node);
+    uas.end();
+    node.end();
     println!(
         "| {name} | {calls} | {before} KiB | {full} KiB | {after} KiB | {:.1} |",
         (full - before) as f64 / calls as f64

@@ -11,12 +11,11 @@
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
-use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_tests::load::{calls_in, delays, end, env, find, number, pinned_node, udp_sockets};
+use sbc_tests::load::{Pinned, calls_in, delays, env, find, number, pinned_node, udp_sockets};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{root, wait_for};
 
@@ -54,7 +53,7 @@ impl Bench {
     fn run(&self, attack: &str) {
         let mut node = self.start();
         wait_for("the node to listen", Duration::from_secs(30), || {
-            assert!(node.try_wait().expect("wait").is_none(), "the node ended at start");
+            assert!(node.exit_status().is_none(), "the node ended at start");
             udp_sockets(&self.net.ns("sut")).contains(":13D8 ").then_some(())
         });
         let (_, _, quiet) = self.calls();
@@ -70,14 +69,14 @@ impl Bench {
         stop.store(true, Ordering::Relaxed);
         attacker.join().expect("the attacker");
         let rate = sent.load(Ordering::Relaxed) as f64 / begun.elapsed().as_secs_f64();
-        end(&mut node);
+        node.end();
         println!(
             "| {attack} | {rate:.0} | {quiet:.2} | {beside:.2} | {:.2} | {done} | {failed} |",
             beside / quiet
         );
     }
 
-    fn start(&self) -> Child {
+    fn start(&self) -> Pinned {
         let (ns, dir) = (self.net.ns("sut"), self.dir.path());
         let config = std::fs::read_to_string(root().join("tests/peers/sbc.toml")).expect("config");
         let config = config

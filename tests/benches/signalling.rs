@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use std::convert::identity;
 use std::io::Read as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use sbc_tests::load::{
-    cpu, delays, end, env, find, median, outcome, pinned, pinned_node, udp_bound,
+    Pinned, cpu, delays, env, find, median, outcome, pinned, pinned_node, udp_bound,
 };
 use sbc_tests::usage::threads;
 use sbc_tests::{root, wait_for};
@@ -36,15 +36,7 @@ const SYSTEMS: &str = "sbc,kamailio,siphon,sbc-script,sbc-history,sbc-media,kama
 
 struct Sut {
     name: String,
-    processes: Vec<Child>,
-}
-
-impl Drop for Sut {
-    fn drop(&mut self) {
-        for child in &mut self.processes {
-            end(child);
-        }
-    }
+    processes: Vec<Pinned>,
 }
 
 struct Row {
@@ -136,7 +128,7 @@ fn installed(program: &str) -> bool {
 }
 
 /// Starts a node in `dir`, with a file of `tests/peers` that `edit` changes.
-fn start_node(dir: &Path, file: &str, edit: impl FnOnce(String) -> String) -> Child {
+fn start_node(dir: &Path, file: &str, edit: impl FnOnce(String) -> String) -> Pinned {
     let config = std::fs::read_to_string(root().join("tests/peers").join(file));
     pinned_node(None, dir, &edit(config.expect("bench configuration")))
 }
@@ -146,7 +138,7 @@ fn without_kernel_relay(config: String) -> String {
 }
 
 /// Starts three members of a new cluster. The last one gets the calls.
-fn start_cluster(dir: &Path) -> Vec<Child> {
+fn start_cluster(dir: &Path) -> Vec<Pinned> {
     let dir = dir.join("cluster");
     drop(std::fs::remove_dir_all(&dir));
     std::fs::create_dir(&dir).expect("a directory");
@@ -173,7 +165,7 @@ fn start_cluster(dir: &Path) -> Vec<Child> {
 }
 
 /// Starts the B2BUA siphon-sip, if `deps.sh bench` has built it.
-fn start_siphon(dir: &Path) -> Option<Child> {
+fn start_siphon(dir: &Path) -> Option<Pinned> {
     let program = root().join("target/siphon/bin/siphon");
     if !program.exists() {
         return None;
@@ -256,7 +248,7 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
     // The system is ready once a call succeeds.
     wait_for(&format!("{} to carry a call", sut.name), Duration::from_secs(30), || {
         for child in &mut sut.processes {
-            let ended = child.try_wait().expect("wait");
+            let ended = child.exit_status();
             assert!(ended.is_none(), "{} ended at start: {ended:?}", sut.name);
         }
         let row = load(&sut, 1, 1, dir);
@@ -351,11 +343,11 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
         dir,
     );
     let pid = uac.id();
-    uac.wait().expect("sipp");
+    uac.wait();
     let (spent, caller) = (cpu(&sut.processes) - before, reaped() - caller_before);
     let in_shards = shards_cpu(sut) - shards_before;
     eprintln!("  ({} calls in {:.1} s)", calls, begin.elapsed().as_secs_f64());
-    end(&mut uas);
+    uas.end();
     let (done, failed) = outcome(&dir.join("stat.csv"));
     let rtt = format!("{uac_name}_{pid}_rtt.csv");
     let (p50_ms, p99_ms) = delays(&find(dir, &rtt).unwrap_or_else(|| dir.join(rtt)));

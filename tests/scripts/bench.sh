@@ -19,7 +19,8 @@ runs=(
     "kernel cpu rate memory latency flows=1,1000"
     "relay calls=500,1000 seconds=2"
     "srtp seconds=2"
-    services sizing codecs quality handshake
+    "services seconds=2"
+    sizing codecs quality handshake
     "bots BOT_CALLS=200,600 BENCH_SECONDS=6"
     "queues QUEUE_CALLERS=4000 QUEUE_DIRECTIONS=sendrecv BENCH_SECONDS=8"
     "registrar PHASES=digest,memory,refresh,restart ROUNDS=5 USERS=60000 REFRESH_SECONDS=30"
@@ -49,7 +50,7 @@ run() {
     if [ "$name" = quality ]; then
         PYTHONPATH=target/pypi tests/scripts/quality.py target/release/examples/transcode
     else
-        env "${variables[@]}" cargo bench -q --workspace --bench "$name" -- "${arguments[@]}"
+        env "${variables[@]}" cargo bench -q --no-fail-fast --workspace --bench "$name" -- "${arguments[@]}"
     fi
 }
 

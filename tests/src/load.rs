@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use sbc_kit::command::{in_namespace, stdout};
@@ -28,8 +28,50 @@ pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
+/// A program on one core. It ends with this value, so that a failed benchmark leaves nothing that disturbs the next.
+pub struct Pinned(Child);
+
+impl Pinned {
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+
+    /// Waits until the program ends by itself.
+    pub fn wait(&mut self) {
+        self.0.wait().expect("our own child");
+    }
+
+    /// `None` while the program runs.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.0.try_wait().expect("our own child")
+    }
+
+    /// Sends SIGTERM, and SIGKILL after five seconds.
+    pub fn end(&mut self) {
+        if self.exit_status().is_some() {
+            return;
+        }
+        let pid = nix::unistd::Pid::from_raw(i32::try_from(self.id()).expect("pid"));
+        // The process may have ended just now.
+        let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
+        let limit = Instant::now() + Duration::from_secs(5);
+        while self.exit_status().is_none() {
+            if Instant::now() > limit {
+                drop(self.0.kill());
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
 /// Starts a program on one core and discards its output.
-pub fn pinned(core: u32, program: &str, args: &[&str], dir: &Path) -> Child {
+pub fn pinned(core: u32, program: &str, args: &[&str], dir: &Path) -> Pinned {
     Command::new("taskset")
         .args(["-c", &core.to_string(), program])
         .args(args)
@@ -38,11 +80,11 @@ pub fn pinned(core: u32, program: &str, args: &[&str], dir: &Path) -> Child {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-        .unwrap_or_else(|e| panic!("{program}: {e}"))
+        .map_or_else(|e| panic!("{program}: {e}"), Pinned)
 }
 
 /// Starts a node on core 0, in the namespace `ns` if there is one. See [`write_config`].
-pub fn pinned_node(ns: Option<&str>, dir: &Path, config: &str) -> Child {
+pub fn pinned_node(ns: Option<&str>, dir: &Path, config: &str) -> Pinned {
     let (node, file) = (binary("sbc-node"), write_config(dir, config));
     let (node, file) = (node.to_string_lossy(), file.to_string_lossy());
     match ns {
@@ -78,8 +120,8 @@ pub fn calls_in(ns: &str, dir: &Path, cps: u64, seconds: u64, more: &str) -> (u6
          -trace_stat -stf stat.csv -fd 1 -timeout_error -timeout {limit}s {more} 127.0.0.1:5080"
     );
     let mut uac = sipp("uac-load.xml", &words);
-    uac.wait().expect("sipp");
-    end(&mut uas);
+    uac.wait();
+    uas.end();
     let (done, failed) = outcome(&stat);
     (done, failed, uac.id())
 }
@@ -110,25 +152,9 @@ pub fn resident_kib(pid: u32) -> u64 {
     line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("a number")
 }
 
-/// Sends SIGTERM, and SIGKILL after five seconds.
-pub fn end(child: &mut Child) {
-    let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("pid"));
-    // The process may already have ended.
-    let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
-    let limit = Instant::now() + Duration::from_secs(5);
-    while child.try_wait().expect("wait").is_none() {
-        if Instant::now() > limit {
-            drop(child.kill());
-            drop(child.wait());
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// The CPU seconds used by the process trees so far, including ended children.
-pub fn cpu(processes: &[Child]) -> f64 {
-    let roots: Vec<u32> = processes.iter().map(Child::id).collect();
+pub fn cpu(processes: &[Pinned]) -> f64 {
+    let roots: Vec<u32> = processes.iter().map(Pinned::id).collect();
     let mut parents: BTreeMap<u32, (u32, u64)> = BTreeMap::new();
     for entry in std::fs::read_dir("/proc").expect("proc").flatten() {
         let Ok(pid) = entry.file_name().to_string_lossy().parse::<u32>() else { continue };

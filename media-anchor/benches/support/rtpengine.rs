@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use media_types::{AudioCodec, AudioFormat};
 
+/// The time that rtpengine may take to start, and to answer a request.
+const PATIENCE: Duration = Duration::from_secs(10);
+
 /// A running rtpengine.
 pub(crate) struct Rtpengine {
     child: Child,
@@ -53,10 +56,11 @@ impl Rtpengine {
         control.set_read_timeout(Some(Duration::from_millis(200))).expect("takes it");
         let mut relay =
             Rtpengine { child, control, ng, sides, cookie: 0, key: None, converted: None };
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + PATIENCE;
         while relay.ask("7:command4:ping").is_none() {
             assert!(Instant::now() < deadline, "rtpengine does not answer");
         }
+        relay.control.set_read_timeout(Some(PATIENCE)).expect("takes it");
         relay
     }
 
@@ -85,9 +89,14 @@ impl Rtpengine {
         let request = format!("{cookie}d{fields}e");
         let mut buffer = [0u8; 8192];
         self.control.send_to(request.as_bytes(), self.ng).ok()?;
-        let len = self.control.recv(&mut buffer).ok()?;
-        let answer = String::from_utf8_lossy(&buffer[..len]).into_owned();
-        answer.starts_with(&cookie).then_some(answer)
+        // Late answers to earlier requests are skipped.
+        loop {
+            let len = self.control.recv(&mut buffer).ok()?;
+            let answer = String::from_utf8_lossy(&buffer[..len]);
+            if answer.starts_with(&cookie) {
+                return Some(answer.into_owned());
+            }
+        }
     }
 
     /// Sends an offer or answer. Returns the port in the reply.

@@ -32,13 +32,12 @@ use std::collections::{HashMap, VecDeque};
 use std::fmt::Write as _;
 use std::net::{TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::Child;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use sbc_kit::http;
 use sbc_sip::digest::{Account, Algorithm, Answerer};
-use sbc_tests::load::{cpu, end, env, median, pinned, pinned_node, resident_kib, udp_bound};
+use sbc_tests::load::{Pinned, cpu, env, median, pinned, pinned_node, resident_kib, udp_bound};
 use sbc_tests::{root, wait_for};
 
 const SBC: &str = "127.0.0.1:5080";
@@ -72,7 +71,7 @@ fn stay_on_core_1() {
 
 // ---- systems ---------------------------------------------------------------------------------
 
-fn start(system: &str, dir: &Path, registrar: &str, cluster: &str) -> Option<Child> {
+fn start(system: &str, dir: &Path, registrar: &str, cluster: &str) -> Option<Pinned> {
     assert!(!udp_bound(5080), "port 5080 is another's");
     let at = dir.to_string_lossy();
     let mut child = match system {
@@ -99,7 +98,7 @@ fn start(system: &str, dir: &Path, registrar: &str, cluster: &str) -> Option<Chi
         other => panic!("unknown system {other}"),
     };
     wait_for(&format!("{system} to listen"), Duration::from_secs(120), || {
-        assert_eq!(child.try_wait().expect("wait"), None, "{system} has ended");
+        assert_eq!(child.exit_status(), None, "{system} has ended");
         udp_bound(5080).then_some(())
     });
     Some(child)
@@ -437,7 +436,7 @@ fn digest() {
             });
             eprintln!("{system}: {rate:.0} registrations per CPU second");
             table.entry(system.to_owned()).or_default().push(rate);
-            end(&mut processes[0]);
+            processes[0].end();
         }
     }
     println!("| system | registrations (401 and 200) per CPU second |\n|---|---|");
@@ -483,7 +482,7 @@ fn memory(cluster: bool) {
         tally.again,
         (after - before) as f64 * 1024.0 / count as f64
     );
-    end(&mut node);
+    node.end();
 }
 
 fn on_disk(dir: &Path) -> String {
@@ -528,7 +527,7 @@ fn refresh(restart: bool) {
     let mut phones = Phones::new(users);
     on_core_1(|| refreshes(&mut phones, &nodes, window));
     let known = metric("sbc_registered_contacts");
-    end(&mut nodes[0]);
+    nodes[0].end();
     if restart {
         let begin = Instant::now();
         let mut node = start("sbc", dir.path(), &registrar, &cluster).expect("the node");
@@ -549,12 +548,12 @@ fn refresh(restart: bool) {
             all.as_secs_f64(),
             resident_kib(node.id())
         );
-        end(&mut node);
+        node.end();
     }
 }
 
 /// Every user registers once per period; measures the cost once all are registered.
-fn refreshes(phones: &mut Phones, nodes: &[Child], window: Duration) {
+fn refreshes(phones: &mut Phones, nodes: &[Pinned], window: Duration) {
     let users = phones.phones.len() as u64;
     let begin = Instant::now();
     let mut measured: Option<Point> = None;
@@ -603,7 +602,7 @@ struct Point {
 }
 
 impl Point {
-    fn now(nodes: &[Child], tally: &Tally) -> Point {
+    fn now(nodes: &[Pinned], tally: &Tally) -> Point {
         Point {
             at: Instant::now(),
             cpu: cpu(nodes),

@@ -13,11 +13,10 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::net::UdpSocket;
 use std::ops::Range;
-use std::process::Child;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_tests::load::{cpu, end, env, resident_kib};
+use sbc_tests::load::{Pinned, cpu, env, resident_kib};
 
 use crate::{
     PATIENCE, Pace, Phones, Tally, metric, number, on_core_1, on_disk, settled, start, user,
@@ -78,12 +77,12 @@ fn measure(has_log: bool) {
         let failed = metric("sbc_cluster_items_failed_total");
         println!("no quorum at {lapses} readings, {failed:.0} writes failed");
     }
-    end(&mut nodes[0]);
+    nodes[0].end();
 }
 
 fn refresh(
     what: &str,
-    nodes: &[Child],
+    nodes: &[Pinned],
     watchers: &mut Watchers,
     which: Range<usize>,
     expires: u32,

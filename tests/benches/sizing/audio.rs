@@ -50,7 +50,7 @@ impl<'a> Audio<'a> {
         Audio { calls: Talk::new(calls), dropped: Talk::new(dropped) }
     }
 
-    /// Returns the counts of the calls' packets. Their `sending` is only the time of the node's kernel.
+    /// Returns the counts of the calls' packets. Their `sending` excludes the sender's own cost.
     pub(crate) fn run(&mut self, time: Duration) -> Counts {
         let mut calls = Counts::default();
         let mut dropped = Counts::default();

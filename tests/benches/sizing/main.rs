@@ -2,9 +2,11 @@
 //!
 //! The node has core 0 to itself. The callers and callees run on core 1, and send 50 packets a second each. The cost
 //! of a call is its audio, plus the set-up and the end of a call of three minutes. It is the CPU time of the node's
-//! process beyond the idle node's, plus the time of the node's kernel. Over veth, that kernel runs on the sender's
-//! clock, so the sender's own cost is measured too and subtracted (`audio.rs`). The rows take turns, and medians are
-//! printed.
+//! process beyond the idle node's, plus the time of the node's kernel for arriving audio. Over veth, that kernel runs
+//! on the sender's clock, so the sender's own cost is measured too and subtracted (`audio.rs`). The delivery of each
+//! packet to the receiver's socket counts for the node, in place of a network card's driver.
+//!
+//! The rows take turns, and medians are printed. If the packet rate is below 100 %, the sender could not keep up.
 //!
 //! `SIZING_CALLS`, `ROUNDS` and `BENCH_SECONDS` change the run. `ROWS` chooses rows by the beginnings of their names.
 //! Nothing else may run on the machine.
@@ -71,6 +73,8 @@ struct Round {
     /// The share of the packets that userspace has relayed.
     in_userspace: f64,
     lost_percent: f64,
+    /// The packet rate, as a share of the rate of real time.
+    rate: f64,
 }
 
 impl Round {
@@ -129,6 +133,7 @@ fn measure(row: &Row, calls: usize, time: Duration) -> Round {
         kernel_per_call: kernel / call_seconds,
         in_userspace: relayed / (warm_up.sent + counts.sent) as f64,
         lost_percent: counts.lost_percent(),
+        rate: time.as_secs_f64() / talking.wall,
     }
 }
 
@@ -136,9 +141,9 @@ fn main() {
     if !can_make_namespaces("sizing") {
         return;
     }
-    let time = Duration::from_secs(number("BENCH_SECONDS", "4"));
+    let time = Duration::from_secs(number("BENCH_SECONDS", "3"));
     let calls =
-        |row: &Row| usize::try_from(number("SIZING_CALLS", "300") / row.one_in).expect("few");
+        |row: &Row| usize::try_from(number("SIZING_CALLS", "200") / row.one_in).expect("few");
     let chosen = env("ROWS", "");
     let is_chosen = |row: &&Row| chosen.split(',').any(|name| row.name.starts_with(name));
     let mut rows: Vec<_> = ROWS.iter().filter(is_chosen).map(|row| (row, Vec::new())).collect();
@@ -148,15 +153,17 @@ fn main() {
         }
     }
     println!(
-        "| calls | measured with | in userspace, % | lost, % | receiving in the kernel, % | signalling, % | calls per core |"
+        "| calls | measured with | packet rate, % | in userspace, % | lost, % | receiving in the kernel, % | \
+         signalling, % | calls per core |"
     );
-    println!("|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     for (row, rounds) in rows {
         let of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure));
         println!(
-            "| {} | {} | {:.0} | {:.1} | {:.0} | {:.1} | {:.0} |",
+            "| {} | {} | {:.0} | {:.0} | {:.1} | {:.0} | {:.1} | {:.0} |",
             row.name,
             calls(row),
+            of(|it| 100.0 * it.rate),
             of(|it| 100.0 * it.in_userspace),
             of(|it| it.lost_percent),
             of(|it| 100.0 * it.kernel_per_call / it.per_call()),

@@ -61,7 +61,7 @@ impl Rig {
 
     /// Checks that the measured time includes each call's CDR and recording.
     pub(crate) fn assert_recorded(&self, calls: usize) {
-        let cdrs = self.node.cdrs();
+        let cdrs = self.node.wait_cdrs(calls);
         let recorded = cdrs.iter().filter(|cdr| cdr["recordings"][0]["file"].is_string()).count();
         assert_eq!(cdrs.len(), calls, "in {:?}", self.dir);
         assert_eq!(recorded, if self.is_recorded { calls } else { 0 });
