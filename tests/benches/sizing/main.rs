@@ -72,6 +72,8 @@ struct Round {
     kernel_per_call: f64,
     /// The share of the packets that userspace has relayed.
     in_userspace: f64,
+    /// The share of the packets that have bypassed the network stack.
+    by_bypass: f64,
     lost_percent: f64,
     /// The packet rate, as a share of the rate of real time.
     rate: f64,
@@ -115,11 +117,12 @@ fn measure(row: &Row, calls: usize, time: Duration) -> Round {
     let (idle, ()) = Busy::during(&rig, || std::thread::sleep(SETTLING));
 
     let (set_up, wave) = Busy::during(&rig, || peers.dial(&[Rig::ADDRESS], calls));
-    let relayed_before = rig.relayed_in_userspace();
+    let [relayed_before, bypassed_before] = rig.packets_in_userspace();
     let mut audio = Audio::new(row, &peers, &wave, &sinks);
     let warm_up = audio.run(SETTLING);
     let (talking, counts) = Busy::during(&rig, || audio.run(time));
-    let relayed = rig.relayed_in_userspace() - relayed_before;
+    let [relayed, bypassed] = rig.packets_in_userspace();
+    let sent = (warm_up.sent + counts.sent) as f64;
     let (end, ()) = Busy::during(&rig, || {
         peers.hang_up(&wave);
         std::thread::sleep(SETTLING);
@@ -131,7 +134,8 @@ fn measure(row: &Row, calls: usize, time: Duration) -> Round {
         audio_per_call: (talking.above(&idle) + kernel) / call_seconds,
         signalling_per_call: (set_up.above(&idle) + end.above(&idle)) / CALL_SECONDS / calls as f64,
         kernel_per_call: kernel / call_seconds,
-        in_userspace: relayed / (warm_up.sent + counts.sent) as f64,
+        in_userspace: (relayed - relayed_before) / sent,
+        by_bypass: (bypassed - bypassed_before) / sent,
         lost_percent: counts.lost_percent(),
         rate: time.as_secs_f64() / talking.wall,
     }
@@ -153,18 +157,19 @@ fn main() {
         }
     }
     println!(
-        "| calls | measured with | packet rate, % | in userspace, % | lost, % | receiving in the kernel, % | \
-         signalling, % | calls per core |"
+        "| calls | measured with | packet rate, % | in userspace, % | by the bypass, % | lost, % | \
+         receiving in the kernel, % | signalling, % | calls per core |"
     );
-    println!("|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|");
     for (row, rounds) in rows {
         let of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure));
         println!(
-            "| {} | {} | {:.0} | {:.0} | {:.1} | {:.0} | {:.1} | {:.0} |",
+            "| {} | {} | {:.0} | {:.0} | {:.0} | {:.1} | {:.0} | {:.1} | {:.0} |",
             row.name,
             calls(row),
             of(|it| 100.0 * it.rate),
             of(|it| 100.0 * it.in_userspace),
+            of(|it| 100.0 * it.by_bypass),
             of(|it| it.lost_percent),
             of(|it| 100.0 * it.kernel_per_call / it.per_call()),
             of(|it| 100.0 * it.signalling_per_call / it.per_call()),

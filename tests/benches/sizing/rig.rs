@@ -54,9 +54,10 @@ impl Rig {
         Usage::of(&self.node).all() / 1e6
     }
 
-    /// The number of packets that the node has relayed in userspace so far.
-    pub(crate) fn relayed_in_userspace(&self) -> f64 {
-        self.node.sum("sbc_media_relayed_datagrams_total")
+    /// The packets that the node has relayed in userspace so far, and the packets that have reached it by the bypass.
+    pub(crate) fn packets_in_userspace(&self) -> [f64; 2] {
+        ["sbc_media_relayed_datagrams_total", "sbc_media_bypass_received_datagrams_total"]
+            .map(|name| self.node.sum(name))
     }
 
     /// Checks that the measured time includes each call's CDR and recording.
@@ -93,6 +94,7 @@ cpu-high = 1.0
 delay-low = "50s"
 delay-high = "60s"
 
+# The media ports are below the kernel's ephemeral range, in which they could not use the bypass.
 [[interface]]
 name = "access"
 listen = "udp://10.1.0.1:5060"
@@ -101,7 +103,7 @@ media = {{ ports = "20000-29999" }}
 [[interface]]
 name = "core"
 listen = "udp://10.2.0.1:5060"
-media = {{ ports = "30000-39999" }}
+media = {{ ports = "10000-19999" }}
 
 [[trunk]]
 name = "callers"
