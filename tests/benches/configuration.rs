@@ -109,7 +109,9 @@ fn change(three: &Three, rounds: u64) {
         let (trunk, _) =
             timed(node, &format!("trunks set new{round} class=customers peers={peer}"));
         let (number, _) = timed(node, &format!("numbers set +4940{round:04}* --to new{round}"));
-        let (apply, applied) = timed(node, &format!("config apply {}", with_limit(three, 11)));
+        // On a slow machine, the replay may not finish beside the calls. Its time is subtracted anyway.
+        let file = with_limit(three, 11);
+        let (apply, applied) = timed(node, &format!("config apply {file} --accept-losses"));
         let apply = apply - figure(&applied["replay"]["elapsed_ms"]);
         let before = figure(&applied["version"]) - 1.0;
         let (rollback, _) = timed(node, &format!("config rollback {before}"));

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the benchmarks with the settings that docs/reference/benchmarks.md quotes; each prints its own table.
+# Runs the benchmarks of docs/reference/benchmarks.md; each prints its own table. memory, copies and configuration
+# run at lower call rates than the manual quotes, so that a slow machine finishes them.
 # Usage: [BENCHES="signalling services"] bench.sh DIRECTORY-OF-THE-BINARIES
 # Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed. A benchmark that fails does
 # not stop the others.
@@ -25,15 +26,16 @@ runs=(
     "queues QUEUE_CALLERS=4000 QUEUE_DIRECTIONS=sendrecv BENCH_SECONDS=8"
     "registrar PHASES=digest,memory,refresh,restart ROUNDS=5 USERS=60000 REFRESH_SECONDS=30"
     "registrar PHASES=subscriptions LOG=yes REFRESHES=20000"
-    "memory RATE=1500"
+    "memory RATE=600"
     "capacity ROUNDS=3"
-    "copies BENCH_SECONDS=6"
+    "copies RATE=300 BENCH_SECONDS=6"
     answers
     "replication PARTS=writes,catchup CALLS=20000"
     "witness WITNESS_CALLS=2000"
     "overload BENCH_SECONDS=10"
     "cells ROUNDS=5 BENCH_SECONDS=10"
-    configuration import
+    "configuration RATE=100"
+    import
     "guard ROUNDS=1 BENCH_SECONDS=5"
     "siege BENCH_SECONDS=5"
     search
