@@ -28,7 +28,7 @@ pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// A program on one core. It ends with this value, so that a failed benchmark leaves nothing that disturbs the next.
+/// A program on one core. Dropping this value ends the program, so that a failed benchmark cannot disturb the next.
 pub struct Pinned(Child);
 
 impl Pinned {

@@ -42,19 +42,23 @@ pub(crate) struct Row {
     pub(crate) codec: AudioCodec,
     pub(crate) is_encrypted: bool,
     pub(crate) is_recorded: bool,
+    /// False for a node without privileges, which relays everything in userspace with a socket for each port.
+    pub(crate) uses_kernel: bool,
     /// The row has this fraction of the calls, so that one core carries them.
     one_in: u64,
 }
 
 const fn row(name: &'static str, codec: AudioCodec, one_in: u64) -> Row {
-    Row { name, codec, is_encrypted: false, is_recorded: false, one_in }
+    Row { name, codec, is_encrypted: false, is_recorded: false, uses_kernel: true, one_in }
 }
 
-const ROWS: [Row; 11] = [
+const ROWS: [Row; 13] = [
     row("plain RTP", Pcma, 1),
     Row { is_recorded: true, ..row("recorded", Pcma, 1) },
     Row { is_encrypted: true, ..row("SRTP", Pcma, 1) },
     Row { is_encrypted: true, is_recorded: true, ..row("SRTP, recorded", Pcma, 1) },
+    Row { uses_kernel: false, ..row("no kernel relay, plain RTP", Pcma, 1) },
+    Row { uses_kernel: false, is_encrypted: true, ..row("no kernel relay, SRTP", Pcma, 1) },
     row("PCMU", Pcmu, 1),
     row("G.722", G722, 2),
     row("G.729", G729, 5),

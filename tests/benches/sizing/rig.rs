@@ -71,8 +71,12 @@ impl Rig {
 
 fn config(row: &Row) -> String {
     let record = if row.is_recorded { "record = \"always\"" } else { "" };
+    let media = if row.uses_kernel { "" } else { "kernel = \"off\"\nsockets = \"each\"" };
     format!(
         r#"
+[media]
+{media}
+
 [admin]
 socket = "@DIR@/sbc.sock"
 
