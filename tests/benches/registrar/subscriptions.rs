@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::net::UdpSocket;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use sbc_tests::load::{Pinned, cpu, env, resident_kib};
@@ -98,20 +98,13 @@ fn refresh(
 
 /// Runs `load`, and counts the readings at which the node has no quorum.
 fn count_lapses<T: Send>(load: impl FnOnce() -> T + Send) -> (T, usize) {
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let reader = scope.spawn(|| {
-            let mut lapses = 0;
-            while !is_over.load(Ordering::Relaxed) {
-                lapses += usize::from(metric("sbc_cluster_quorum") == 0.0);
-                std::thread::sleep(Duration::from_millis(200));
-            }
-            lapses
-        });
-        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| on_core_1(load)));
-        is_over.store(true, Ordering::Relaxed);
-        (result.expect("the load"), reader.join().expect("the reader"))
-    })
+    let lapses = AtomicUsize::new(0);
+    let read_quorum = || {
+        lapses.fetch_add(usize::from(metric("sbc_cluster_quorum") == 0.0), Ordering::Relaxed);
+        std::thread::sleep(Duration::from_millis(200));
+    };
+    let result = sbc_kit::while_repeating(1, read_quorum, || on_core_1(load));
+    (result, lapses.into_inner())
 }
 
 /// The subscriptions of all phones, on one socket.
