@@ -59,28 +59,28 @@ fn a_flood_at_one_port_takes_no_datagram_from_the_others() {
     bench.handle.open(flooded, None).expect("opens");
     let spec = SideSpec { interface: InterfaceId(0), ipv6: false, group: 0 };
     let port = bench.handle.bind(flooded, 0, StreamKind::Audio, Side::A, spec).expect("binds").rtp;
-    let mut flood = 0;
-    let mut spoken = 0;
-    while bench.anchor.totals().flooded <= 10_000 || spoken < 500 {
-        assert!(flood < 1_000_000, "the port has no limit");
+    let mut flood_packets = 0;
+    let mut rtp_packets = 0;
+    while bench.anchor.totals().flooded <= 10_000 || rtp_packets < 500 {
+        assert!(flood_packets < 1_000_000, "the port has no limit");
         // A burst is six times the port's share. The relay catches up after each burst, because on a busy machine
         // it may be too slow even for that share.
         let mut packets = Vec::new();
         for _ in 0..64 {
             for _ in 0..96 {
                 stranger.send_to(&[0x55; 1200], port).expect("sends");
-                flood += 1;
+                flood_packets += 1;
             }
             packets.push(alice.send(to_a.rtp));
         }
         for sent in packets {
             assert_eq!(bob.receive().0, sent);
-            spoken += 1;
+            rtp_packets += 1;
         }
     }
     // The relay has read exactly the datagrams that the limit let through: none was lost in the common socket, and
     // none beyond the limit entered it.
-    let let_through = flood - bench.anchor.totals().flooded + spoken;
+    let let_through = flood_packets - bench.anchor.totals().flooded + rtp_packets;
     bench.judged(let_through);
     let totals = bench.anchor.totals();
     assert_eq!(totals.relayed + totals.dropped.iter().sum::<u64>(), let_through);

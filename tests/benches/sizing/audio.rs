@@ -1,4 +1,4 @@
-//! The audio of the calls, and the part of its cost that the node's kernel pays on the sender's clock.
+//! Sends the calls' audio, and measures the node's kernel, whose work over veth counts as the sender's CPU time.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

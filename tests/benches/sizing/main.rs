@@ -2,9 +2,9 @@
 //!
 //! The node has core 0 to itself. The callers and callees run on core 1, and send 50 packets a second each. The cost
 //! of a call is its audio, plus the set-up and the end of a call of three minutes. It is the CPU time of the node's
-//! process beyond the idle node's, plus the time of the node's kernel for arriving audio. Over veth, that kernel runs
-//! on the sender's clock, so the sender's own cost is measured too and subtracted (`audio.rs`). The delivery of each
-//! packet to the receiver's socket counts for the node, in place of a network card's driver.
+//! process beyond the idle node's, plus the time of the node's kernel for arriving audio. Over veth, the kernel's work
+//! counts as the sender's CPU time, so the sender's own cost is measured too and subtracted (`audio.rs`). The delivery
+//! of each packet to the receiver's socket counts for the node, in place of a network card's driver.
 //!
 //! The rows take turns, and medians are printed. If the packet rate is below 100 %, the sender could not keep up.
 //!

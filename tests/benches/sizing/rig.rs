@@ -42,7 +42,7 @@ impl Rig {
     pub(crate) fn sinks(&self) -> Sinks {
         [("out", 1), ("in", 2)].map(|(name, subnet)| {
             let ns = self.net.ns(name);
-            // The frames cross the link, and nobody has their MAC address.
+            // The frames cross the link, and the node's kernel drops them because their MAC address is not its own.
             ip(&format!("-n {ns} neigh add 10.{subnet}.0.99 lladdr 02:00:00:00:00:99 dev to-sbc"));
             let socket = socket_in(&ns, &format!("10.{subnet}.0.10:0"));
             (socket, SocketAddr::from(([10, subnet, 0, 99], 9)))
@@ -98,7 +98,7 @@ cpu-high = 1.0
 delay-low = "50s"
 delay-high = "60s"
 
-# The media ports are below the kernel's ephemeral range, in which they could not use the bypass.
+# The media ports are below the kernel's ephemeral port range, because ports in that range cannot use the bypass.
 [[interface]]
 name = "access"
 listen = "udp://10.1.0.1:5060"
