@@ -5,7 +5,7 @@
 
 use std::f64::consts::{PI, TAU};
 
-use crate::fir::{LANES, Scaling, filter, filter_twice};
+use crate::fir::{LANES, Scaling, filter, filter_twice, with_history};
 use crate::signal::to_sample;
 
 /// The length of the filter, in samples of the lower rate.
@@ -50,8 +50,7 @@ impl Resampler {
 
     /// Appends the samples that `samples` become.
     pub fn resample(&mut self, samples: &[i16], out: &mut Vec<i16>) {
-        let input = [&self.history, samples].concat();
-        self.history.copy_from_slice(&input[samples.len()..]);
+        let input = with_history(&mut self.history, samples);
         match *self.filters.as_chunks().0 {
             // Each call between G.711 and G.722 doubles the rate, so that case has code of its own.
             [even, odd] if self.up == 2 && self.down == 1 => double(&input, &[even, odd], out),

@@ -24,6 +24,13 @@ pub(crate) struct Scaling {
     pub(crate) rounding: i32,
 }
 
+/// The input of a filter for new samples: `history`, followed by them. Its end becomes the next `history`.
+pub(crate) fn with_history(history: &mut [i16], samples: &[i16]) -> Vec<i16> {
+    let input = [&*history, samples].concat();
+    history.copy_from_slice(&input[samples.len()..]);
+    input
+}
+
 #[cfg(all(test, target_arch = "x86_64"))]
 mod tests {
     use proptest::array::{uniform2, uniform24};

@@ -52,9 +52,6 @@ pub struct Transcoder {
     noise: Noise,
     /// The receiver's last [`mode_request`](crate::mode_request).
     mode_request: u8,
-    /// The samples of the packet at hand. No buffer is kept for the next packet: in 20 ms it would leave the
-    /// processor's caches, whereas the allocator returns memory that was just in use.
-    samples: Vec<i16>,
 }
 
 /// The state for one SSRC.
@@ -226,7 +223,6 @@ impl Transcoder {
             tones,
             noise: Noise::default(),
             mode_request: u8::MAX,
-            samples: Vec::new(),
         }
     }
 
@@ -262,7 +258,6 @@ impl Transcoder {
             None => self.comfort_noise(&mut source, header, payload, &mut out),
         };
         self.source = Some(source);
-        self.samples = Vec::new();
         result
     }
 
@@ -337,21 +332,23 @@ impl Transcoder {
             (_, _) => {}
         }
         let filled = if was_pausing && encodes { codecs.filled_of(header, ticks) } else { 0 };
-        self.samples.clear();
+        // No buffer is kept for the next packet: in 20 ms it would leave the processor's caches, whereas the
+        // allocator returns memory that was just in use.
+        let mut samples = Vec::new();
         if encodes || self.tones.is_some() {
-            if let Err(error) = codecs.decoder.decode(payload, &mut self.samples) {
+            if let Err(error) = codecs.decoder.decode(payload, &mut samples) {
                 source.codecs = Some(codecs);
                 return Err(error);
             }
-            self.samples.drain(..self.samples.len() * filled as usize / ticks.max(1) as usize);
-            self.listen(codecs.rate, out);
+            samples.drain(..samples.len() * filled as usize / ticks.max(1) as usize);
+            self.listen(codecs.rate, &mut samples, out);
         }
         let header = Header { timestamp: header.timestamp.wrapping_add(filled), ..header };
         codecs.advance(header, ticks - filled);
         match frame_bytes {
             _ if copies => Self::copy(source, transcoding, header, payload, out),
             Some(bytes) => self.cut(source, &mut codecs, header, payload, bytes, out),
-            None => self.encode(source, &mut codecs, header, is_last, out),
+            None => self.encode(source, &mut codecs, header, samples, is_last, out),
         }
         source.codecs = Some(codecs);
         Ok(())
@@ -400,11 +397,10 @@ impl Transcoder {
             let sequence = header.sequence.wrapping_sub(before);
             let substitute =
                 Header { marker: false, sequence, timestamp: codecs.expected, ..header };
-            self.samples.clear();
-            self.samples.extend_from_slice(samples);
-            self.listen(codecs.rate, out);
+            let mut samples = samples.to_vec();
+            self.listen(codecs.rate, &mut samples, out);
             codecs.advance(substitute, ticks);
-            self.encode(source, codecs, substitute, false, out);
+            self.encode(source, codecs, substitute, samples, false, out);
         }
     }
 
@@ -435,36 +431,36 @@ impl Transcoder {
         }
         let mut codecs = source.take_codecs(&self.transcodings, transcoding, header, order);
         let count = codecs.rate.samples(self.transcodings.packet_time.own_ms().into());
-        self.samples.clear();
+        let mut samples = Vec::new();
         // Some senders write 0, the loudest level, when they mean none.
-        self.noise.fill(-f64::from(level.max(30)), count, &mut self.samples);
-        self.listen(codecs.rate, out);
+        self.noise.fill(-f64::from(level.max(30)), count, &mut samples);
+        self.listen(codecs.rate, &mut samples, out);
         codecs.advance(header, codecs.rate.ticks_in(count, codecs.clock_hz()));
-        self.encode(source, &mut codecs, header, false, out);
+        self.encode(source, &mut codecs, header, samples, false, out);
         source.codecs = Some(codecs);
         Ok(())
     }
 
     /// Looks for DTMF digits in the samples of a packet.
-    fn listen(&mut self, rate: Rate, out: &mut dyn FnMut(Transcoded<'_>)) {
+    fn listen(&mut self, rate: Rate, samples: &mut [i16], out: &mut dyn FnMut(Transcoded<'_>)) {
         if let Some(tones) = &mut self.tones {
-            tones.filter(rate, &mut self.samples, |key| out(Transcoded::Key(key)));
+            tones.filter(rate, samples, |key| out(Transcoded::Key(key)));
         }
     }
 
     /// Sends the samples of a packet, behind those that were waiting. After the last packet of a
     /// talkspurt, no frame waits.
     fn encode(
-        &mut self,
+        &self,
         source: &mut Source,
         codecs: &mut Codecs,
         header: Header,
+        mut samples: Vec<i16>,
         is_last: bool,
         out: &mut dyn FnMut(Transcoded<'_>),
     ) {
         let rate = codecs.rate;
         let waited = rate.ticks_in(codecs.waiting.len(), codecs.clock_hz());
-        let mut samples = std::mem::take(&mut self.samples);
         samples.splice(..0, std::mem::take(&mut codecs.waiting));
         codecs.encoder.request_mode(self.mode_request);
         let step = codecs.encoder.step();

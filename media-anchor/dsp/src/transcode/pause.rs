@@ -72,16 +72,16 @@ impl Transcoder {
         out: &mut dyn FnMut(Transcoded<'_>),
     ) {
         let ticks = codecs.frame_ticks();
-        self.samples.clear();
-        if codecs.decoder.conceal(ticks, &[], &mut self.samples).is_err() {
+        let mut samples = Vec::new();
+        if codecs.decoder.conceal(ticks, &[], &mut samples).is_err() {
             return;
         }
         let ssrc = source.numbering.received_ssrc();
         let header =
             Header { sequence: after, timestamp: codecs.expected, ssrc, ..Header::default() };
         source.numbering.insert(header);
-        self.listen(codecs.rate, out);
+        self.listen(codecs.rate, &mut samples, out);
         codecs.advance(header, ticks);
-        self.encode(source, codecs, header, false, out);
+        self.encode(source, codecs, header, samples, false, out);
     }
 }

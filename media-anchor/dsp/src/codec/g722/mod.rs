@@ -19,7 +19,7 @@ use self::band::{LowerBand, UpperBand};
 use self::scalar as inner;
 #[cfg(target_arch = "x86_64")]
 use self::sse2 as inner;
-use crate::fir::{Scaling, filter_twice};
+use crate::fir::{Scaling, filter_twice, with_history};
 use crate::signal::Rate;
 
 /// The code that lets a decoder in any state fade out. The codes of an encoder without input are silent only for a
@@ -71,15 +71,6 @@ struct Wide {
     history: [i16; DELAY],
 }
 
-impl Wide {
-    /// The input of the filter for new values.
-    fn continue_with(&mut self, values: &[i16]) -> Vec<i16> {
-        let input = [&self.history, values].concat();
-        self.history.copy_from_slice(&input[values.len()..]);
-        input
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Encoder {
     lower: LowerBand,
@@ -89,7 +80,7 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Appends the bytes of an even number of samples at 16 kHz.
     pub(super) fn encode(&mut self, samples: &[i16], payload: &mut Vec<u8>) {
-        let input = self.wide.continue_with(samples);
+        let input = with_history(&mut self.wide.history, samples);
         // Copies can stay in registers.
         let mut lower = self.lower;
         let mut upper = self.wide.upper;
@@ -133,7 +124,7 @@ impl Decoder {
                     *pair = [to_i16(low + high), to_i16(low - high)];
                 }
                 wide.upper = upper;
-                let input = wide.continue_with(samples);
+                let input = with_history(&mut wide.history, samples);
                 let windows = input.array_windows().step_by(2);
                 for (pair, window) in samples.as_chunks_mut().0.iter_mut().zip(windows) {
                     *pair = join(window);
