@@ -2,8 +2,8 @@
 //!
 //! Method: the system under test is pinned to core 0, SIPp's caller and callee to core 1. Each rate
 //! runs for `BENCH_SECONDS` seconds of offered calls (INVITE with SDP, 180, 200, ACK, hold 1 s,
-//! BYE, 200; UDP on loopback). CPU is user + system time of the whole process tree, from
-//! /proc/PID/stat before and after. The table also shows it as a multiple of the CPU of SIPp's own
+//! BYE, 200; UDP on loopback). CPU is the user and system time of the whole process tree,
+//! read before and after. The table also shows it as a multiple of the CPU of SIPp's own
 //! caller, because machines differ. Failed calls and the answer delay come from SIPp. The systems
 //! take turns within one run; figures are medians of `ROUNDS` rounds, and the ratio to Kamailio is the
 //! median of each round's ratio. `sbc-cluster` is the sum of three nodes, of which one gets the calls.

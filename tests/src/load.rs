@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use sbc_kit::command::{in_namespace, stdout};
 use sbc_kit::node::write_config;
 use sbc_kit::until;
@@ -51,7 +53,7 @@ impl Pinned {
         if self.exit_status().is_some() {
             return;
         }
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(self.id()).expect("pid"));
+        let pid = Pid::from_raw(i32::try_from(self.id()).expect("pid"));
         // The process may have ended just now.
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
         let limit = Instant::now() + Duration::from_secs(5);
@@ -155,26 +157,30 @@ pub fn resident_kib(pid: u32) -> u64 {
 /// The CPU seconds used by the process trees so far, including ended children.
 pub fn cpu(processes: &[Pinned]) -> f64 {
     let roots: Vec<u32> = processes.iter().map(Pinned::id).collect();
-    let mut parents: BTreeMap<u32, (u32, u64)> = BTreeMap::new();
+    let mut parents: BTreeMap<u32, (u32, f64)> = BTreeMap::new();
     for entry in std::fs::read_dir("/proc").expect("proc").flatten() {
         let Ok(pid) = entry.file_name().to_string_lossy().parse::<u32>() else { continue };
         let Ok(stat) = std::fs::read_to_string(entry.path().join("stat")) else { continue };
         let Some((_, rest)) = stat.rsplit_once(')') else { continue };
         let field: Vec<u64> = rest.split_whitespace().map(|f| f.parse().unwrap_or(0)).collect();
-        let ticks = field[11] + field[12] + field[13] + field[14];
-        parents.insert(pid, (u32::try_from(field[1]).unwrap_or(0), ticks));
+        // `stat` counts in steps of 10 ms, which is too coarse for the process's own time in a short run.
+        let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed()));
+        let Ok(own) = clock.and_then(ClockId::now) else { continue };
+        let ended_children = (field[13] + field[14]) as f64 / 100.0;
+        let seconds = Duration::from(own).as_secs_f64() + ended_children;
+        parents.insert(pid, (u32::try_from(field[1]).unwrap_or(0), seconds));
     }
-    let mut sum = 0;
-    for (&pid, &(_, ticks)) in &parents {
+    let mut sum = 0.0;
+    for (&pid, &(_, seconds)) in &parents {
         let mut at = pid;
         while at > 1 && !roots.contains(&at) {
             at = parents.get(&at).map_or(0, |p| p.0);
         }
         if roots.contains(&at) {
-            sum += ticks;
+            sum += seconds;
         }
     }
-    sum as f64 / 100.0
+    sum
 }
 
 /// The numbers of successful and failed calls in SIPp's statistics.

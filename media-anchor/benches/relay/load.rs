@@ -182,16 +182,3 @@ pub(crate) fn packet(call: usize, side: usize, sequence: u16, at: Duration) -> [
     data[HEADER..HEADER + 8].copy_from_slice(&stamp.to_be_bytes());
     data
 }
-
-/// CPU time of those threads of a process whose names satisfy `wanted`, from `/proc`.
-pub(crate) fn thread_time(pid: u32, wanted: impl Fn(&str) -> bool) -> Duration {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the relay runs");
-    let times = tasks.filter_map(|task| {
-        let path = task.ok()?.path();
-        let name = std::fs::read_to_string(path.join("comm")).ok()?;
-        let stat = std::fs::read_to_string(path.join("schedstat")).ok()?;
-        let run_ns: u64 = stat.split(' ').next()?.parse().ok()?;
-        wanted(name.trim()).then_some(Duration::from_nanos(run_ns))
-    });
-    times.sum()
-}

@@ -11,6 +11,9 @@
 //! packets of one side of each call, as between a browser and a trunk. `memory=5000` prints the memory
 //! per established call instead.
 
+#[path = "../kernel/clock.rs"]
+#[expect(dead_code, reason = "shared with the benchmark of the kernel relays")]
+mod clock;
 #[path = "../support/footprint.rs"]
 mod footprint;
 mod load;

@@ -9,8 +9,9 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::Relay;
+use crate::clock;
 use crate::footprint::{each, resident, slab};
-use crate::load::{packet, thread_time};
+use crate::load::packet;
 use crate::ours::Ours;
 
 const DESCRIPTORS_ELSEWHERE: usize = 200;
@@ -70,11 +71,11 @@ fn talk(relay: &mut Ours, n: usize, ends: &[UdpSocket; 2]) {
 fn set_up(relay: &mut Ours) {
     const CALLS: usize = 500;
     let addr = |port| SocketAddr::from(([127, 0, 0, 21], port));
-    let before = thread_time(std::process::id(), |_| true);
+    let before = clock::threads(std::process::id(), |_| true);
     for n in 0..CALLS {
         relay.call(1_000_000 + n, addr(4000), addr(4002));
         relay.close(1_000_000 + n);
     }
-    let spent = thread_time(std::process::id(), |_| true) - before;
+    let spent = clock::threads(std::process::id(), |_| true) - before;
     println!("{} us CPU to set up and tear down a call", spent.as_micros() / CALLS as u128);
 }

@@ -13,7 +13,8 @@ use media_crypto::{MasterKey, Suite};
 use media_types::Keys;
 
 use crate::Relay;
-use crate::load::{Call, thread_time};
+use crate::clock;
+use crate::load::Call;
 
 pub(crate) struct Ours {
     /// Side A of each call uses SRTP.
@@ -84,6 +85,6 @@ impl Relay for Ours {
     }
 
     fn cpu(&self) -> Duration {
-        thread_time(std::process::id(), |name| name.starts_with("media-"))
+        clock::threads(std::process::id(), |name| name.starts_with("media-"))
     }
 }

@@ -7,7 +7,8 @@ use data_encoding::BASE64;
 use media_crypto::{MasterKey, Suite};
 
 use crate::Relay;
-use crate::load::{Call, thread_time};
+use crate::clock;
+use crate::load::Call;
 use crate::rtpengine::Rtpengine;
 
 /// The key of all endpoints that use SRTP.
@@ -31,6 +32,6 @@ impl Relay for Rtpengine {
     }
 
     fn cpu(&self) -> Duration {
-        thread_time(self.pid(), |_| true)
+        clock::threads(self.pid(), |_| true)
     }
 }

@@ -7,8 +7,8 @@ use media_crypto::MasterKey;
 use media_crypto::srtp::{GROWTH_MAX, Sender};
 use media_dsp::Header;
 use media_types::AudioCodec;
-use nix::time::ClockId;
 
+use crate::clock;
 use crate::voice::payloads;
 
 /// The packets of all calls are spread over 20 slots of one millisecond.
@@ -51,20 +51,16 @@ impl<'a> Talk<'a> {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         for side in &mut self.sides {
             let packets = side.packets(self.slot);
-            let before = thread_time();
+            let before = clock::thread();
             for (packet, port) in &packets {
                 side.socket.send_to(packet, port).expect("sent");
             }
-            counts.sending += thread_time() - before;
+            counts.sending += clock::thread() - before;
             counts.sent += packets.len();
         }
         counts.received += self.sides.iter().map(Endpoints::receive).sum::<usize>();
         self.slot += 1;
     }
-}
-
-fn thread_time() -> Duration {
-    ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("a clock").into()
 }
 
 /// The endpoints of one side, which share a socket.

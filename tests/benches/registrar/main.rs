@@ -2,7 +2,7 @@
 //! short refreshes, and a restart with all of them on disk.
 //!
 //! Method: the system under test runs on core 0, the phones (this program) on core 1; UDP on
-//! loopback. CPU is user + system time of the whole process tree, from /proc/PID/stat.
+//! loopback. CPU is the user and system time of the whole process tree.
 //!
 //! - `digest`: every registration is two requests, a 401 and its answer with MD5, the same for both
 //!   systems; users and HA1 are in memory. `WINDOW` registrations run concurrently. The systems

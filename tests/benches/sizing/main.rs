@@ -12,6 +12,9 @@
 //! Nothing else may run on the machine.
 
 mod audio;
+#[path = "../../../media-anchor/benches/kernel/clock.rs"]
+#[expect(dead_code, reason = "shared with the benchmarks of the relay")]
+mod clock;
 #[path = "../support/peers.rs"]
 #[expect(dead_code, reason = "shared with the benchmark `capacity`")]
 mod peers;
