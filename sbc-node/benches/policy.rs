@@ -9,6 +9,7 @@ use std::io::{BufWriter, Write as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use sbc_contract::routing::{Price, Rate, RateTable, RouteQuery, Routing, Table};
 use sbc_contract::stir::{Attestation, Statement};
@@ -52,9 +53,7 @@ then = "refuse"
 
 /// CPU time of this thread, which excludes other work on the machine.
 fn cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
-    let ns = stat.split_whitespace().next().and_then(|ns| ns.parse().ok());
-    Duration::from_nanos(ns.expect("nanoseconds"))
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("a CPU clock").into()
 }
 
 /// Microseconds of one run of `f`: the median of several rounds with `n` runs each.

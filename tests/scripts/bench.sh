@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the benchmarks of docs/reference/benchmarks.md; each prints its own table. memory, copies and configuration
-# run at lower call rates than the manual quotes, so that a slow machine finishes them.
+# Runs the benchmarks of docs/reference/benchmarks.md; each prints its own table. Those of signalling and media run
+# as the manual quotes them. Several others run with less load or fewer rounds, so that a slow machine finishes them.
 # Usage: [BENCHES="signalling services"] bench.sh DIRECTORY-OF-THE-BINARIES
 # Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed. A benchmark that fails does
 # not stop the others.
@@ -14,7 +14,7 @@ runs=(
     "signalling SYSTEMS=sbc,sbc-history,sbc-shards-2,sbc-shards-4,sbc-shards-8 RATES=100,500 BENCH_SECONDS=4"
     "signalling SYSTEMS=sbc-media,kamailio-rtpengine RATES=500 BENCH_SECONDS=4"
     "signalling SYSTEMS=sbc-proxy,kamailio-tm,sbc-stateless,kamailio-forward RATES=500,2000 BENCH_SECONDS=3"
-    "signalling SYSTEMS=sbc,sbc-script RATES=2000 BENCH_SECONDS=5"
+    "signalling SYSTEMS=sbc,sbc-script RATES=1000 BENCH_SECONDS=5"
     "cdr RATES=200,500,2000 BENCH_SECONDS=3"
     policy routing message transaction instructions calls
     "kernel cpu rate memory latency flows=1,1000"
@@ -24,18 +24,18 @@ runs=(
     sizing codecs quality handshake
     "bots BOT_CALLS=200,600 BENCH_SECONDS=6"
     "queues QUEUE_CALLERS=4000 QUEUE_DIRECTIONS=sendrecv BENCH_SECONDS=8"
-    "registrar PHASES=digest,memory,refresh,restart ROUNDS=5 USERS=60000 REFRESH_SECONDS=30"
-    "registrar PHASES=subscriptions LOG=yes REFRESHES=20000"
+    "registrar PHASES=digest,memory,refresh,restart ROUNDS=5 USERS=60000 MEMORY=300000 REFRESH=100000 REFRESH_SECONDS=30"
+    "registrar PHASES=subscriptions LOG=yes PHONES=100000 REFRESHES=20000"
     "memory RATE=600"
-    "capacity ROUNDS=3"
+    "capacity ROUNDS=1"
     "copies RATE=300 BENCH_SECONDS=6"
     answers
     "replication PARTS=writes,catchup CALLS=20000"
     "witness WITNESS_CALLS=2000"
     "overload BENCH_SECONDS=10"
-    "cells ROUNDS=5 BENCH_SECONDS=10"
+    "cells ROUNDS=1 BENCH_SECONDS=10"
     "configuration RATE=100"
-    import
+    "import RULES=200000"
     "guard ROUNDS=1 BENCH_SECONDS=5"
     "siege BENCH_SECONDS=5"
     search
@@ -76,7 +76,7 @@ export SBC_BIN
 
 failed=()
 for line in "${chosen[@]}"; do
-    printf '\n== %s\n' "$line"
+    printf '\n== minute %d: %s\n' $((SECONDS / 60)) "$line"
     read -ra words <<<"$line"
     run "${words[@]}" || failed+=("$line")
 done

@@ -1,10 +1,14 @@
 //! The cost of a flood before parsing: datagrams per second and processor core that pike and the
 //! bans handle. Prints medians of CPU time; `cargo bench -p sbc-core --bench guard`.
 
+#[path = "common/clock.rs"]
+mod clock;
+
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use clock::cpu_time;
 use sbc_core::guard::{Guard, GuardConfig, PikeConfig};
 use sbc_core::net::{Flow, InterfaceId, Transport};
 
@@ -19,13 +23,6 @@ fn flow(source: u32) -> Flow {
         remote: SocketAddr::new(IpAddr::V4(Ipv4Addr::from_bits(source)), 5060),
         conn: None,
     }
-}
-
-/// CPU time of this thread, which excludes other work on the machine.
-fn cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
-    let ns = stat.split_whitespace().next().and_then(|ns| ns.parse().ok());
-    Duration::from_nanos(ns.expect("nanoseconds"))
 }
 
 /// Prints the median nanoseconds per datagram at 200,000 datagrams a second. `source` returns the

@@ -1,10 +1,14 @@
 //! The cost of routing: loading a million prefixes, looking one up, identifying a source, and a
 //! whole route. Prints medians of CPU time; `cargo bench -p sbc-core --bench routing`.
 
+#[path = "common/clock.rs"]
+mod clock;
+
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clock::cpu_time;
 use sbc_core::fixtures;
 use sbc_core::net::{Flow, InterfaceId, Transport};
 use sbc_core::routing::{
@@ -15,13 +19,6 @@ use sbc_core::routing::{
 const PREFIXES: u32 = 1_000_000;
 const LOOKUPS: u32 = 200_000;
 const ROUNDS: usize = 9;
-
-/// CPU time of this thread, which excludes other work on the machine.
-fn cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
-    let ns = stat.split_whitespace().next().and_then(|ns| ns.parse().ok());
-    Duration::from_nanos(ns.expect("nanoseconds"))
-}
 
 /// Nanoseconds of one run of `f`: the median of several rounds with `n` runs each.
 fn median_ns(n: u32, mut f: impl FnMut(usize)) -> f64 {
