@@ -380,7 +380,8 @@ fn authorize(answer: &Answered) -> String {
 /// The number of REGISTERs that reached the core.
 static ASKED: AtomicU64 = AtomicU64::new(0);
 
-/// Starts a registrar that grants every contact as requested, until this program ends.
+/// Starts a registrar that grants every contact as requested, until this program ends. Each answer lists the user's
+/// contact: otherwise the node would conclude that the core has restarted, and register all users again.
 fn start_core() {
     let socket = UdpSocket::bind(CORE).expect("the core's socket");
     nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::RcvBuf, &(8 << 20))
@@ -388,6 +389,7 @@ fn start_core() {
     std::thread::spawn(move || {
         stay_on_core_1();
         let mut buffer = vec![0; 65_536];
+        let mut contacts: HashMap<String, String> = HashMap::new();
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
             if !text.starts_with("REGISTER ") {
@@ -395,16 +397,21 @@ fn start_core() {
             }
             ASKED.fetch_add(1, Ordering::Relaxed);
             let mut answer = "SIP/2.0 200 OK\r\n".to_owned();
+            let to = text.lines().find(|line| line.starts_with("To:")).expect("a To header");
+            let (_, user) = to.split_once("sip:").expect("a SIP URI");
+            let (user, _) = user.split_once('@').expect("a user");
+            let contact = contacts.entry(user.to_owned()).or_default();
             for line in text.lines() {
                 let name = line.split(':').next().unwrap_or("");
                 match name {
-                    "Via" | "From" | "Call-ID" | "CSeq" | "Contact" => {
+                    "Via" | "From" | "Call-ID" | "CSeq" => {
                         write!(answer, "{line}\r\n").expect("text");
                     }
-                    "To" => write!(answer, "{line};tag=core\r\n").expect("text"),
+                    "Contact" => *contact = format!("{line}\r\n"),
                     _ => {}
                 }
             }
+            write!(answer, "{to};tag=core\r\n{contact}").expect("text");
             answer.push_str("Content-Length: 0\r\n\r\n");
             // A lost answer is requested again.
             let _ = socket.send_to(answer.as_bytes(), from);
