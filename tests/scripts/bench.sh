@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the benchmarks of docs/reference/benchmarks.md; each prints its own table. Those of signalling and media run
-# as the manual quotes them. Several others run with less load or fewer rounds, so that a slow machine finishes them.
+# Runs the benchmarks of docs/reference/benchmarks.md; each prints its own table. The signalling and media
+# benchmarks run as the manual quotes them. Several others run with less load or fewer rounds, for slow machines.
 # Usage: [BENCHES="signalling services"] bench.sh DIRECTORY-OF-THE-BINARIES
 # Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed. A benchmark that fails does
 # not stop the others.
