@@ -9,12 +9,15 @@
 
 #[path = "common/call.rs"]
 mod call;
+#[path = "common/clock.rs"]
+mod clock;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use call::{Bench, Meter, STEPS_PER_SECOND, Stream, hang_up, set_up};
+use clock::cpu_time;
 use sbc_core::contract::{Input, ShardCore};
 
 /// Counts the allocated bytes.
@@ -40,15 +43,6 @@ unsafe impl GlobalAlloc for Counting {
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
-
-/// CPU time of this thread, which excludes other work on the machine.
-fn cpu_time() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` is a valid place for the result, which is all the call wants.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
-    let nanos = |n: i64| u64::try_from(n).unwrap_or(0);
-    Duration::from_secs(nanos(time.tv_sec)) + Duration::from_nanos(nanos(time.tv_nsec))
-}
 
 /// Sums up the CPU time.
 #[derive(Default)]

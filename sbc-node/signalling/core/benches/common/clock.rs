@@ -4,9 +4,9 @@ use std::time::Duration;
 
 /// CPU time of this thread, which excludes other work on the machine.
 pub(crate) fn cpu_time() -> Duration {
-    // The kernel updates the figure only at a timer tick, or when the thread yields.
-    std::thread::yield_now();
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
-    let ns = stat.split_whitespace().next().and_then(|ns| ns.parse().ok());
-    Duration::from_nanos(ns.expect("nanoseconds"))
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is a valid place for the result, which is all the call wants.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
+    let nanos = |n: i64| u64::try_from(n).unwrap_or(0);
+    Duration::from_secs(nanos(time.tv_sec)) + Duration::from_nanos(nanos(time.tv_nsec))
 }
