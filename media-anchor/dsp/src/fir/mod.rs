@@ -24,7 +24,7 @@ pub(crate) struct Scaling {
     pub(crate) rounding: i32,
 }
 
-/// The input of a filter for new samples: `history`, followed by them. Its end becomes the next `history`.
+/// Returns the filter's delay line (`history`) followed by the new samples, and advances the delay line past them.
 pub(crate) fn with_history(history: &mut [i16], samples: &[i16]) -> Vec<i16> {
     let input = [&*history, samples].concat();
     history.copy_from_slice(&input[samples.len()..]);
