@@ -219,7 +219,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 24] = [
+const REASONS: [UserspaceReason; 25] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -237,6 +237,7 @@ const REASONS: [UserspaceReason; 24] = [
     UserspaceReason::Play,
     UserspaceReason::Dtmf,
     UserspaceReason::Tap,
+    UserspaceReason::Mix,
     UserspaceReason::Renumber,
     UserspaceReason::Keepalive,
     UserspaceReason::InProcess,

@@ -63,6 +63,7 @@ mod shared;
 mod standby;
 mod stats;
 mod steer;
+mod voices;
 mod worker_share;
 mod workers;
 

@@ -220,6 +220,8 @@ pub enum UserspaceReason {
     Dtmf,
     /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
     Tap,
+    /// A third party hears an endpoint, or is heard by one.
+    Mix,
     /// An operator captures the call's packets.
     Capture,
     /// The packets get other RTP numbers, and the kernel relay cannot change them, or the next
@@ -263,6 +265,7 @@ impl UserspaceReason {
             UserspaceReason::Play => "sound",
             UserspaceReason::Dtmf => "digits",
             UserspaceReason::Tap => "recording",
+            UserspaceReason::Mix => "mixing",
             UserspaceReason::Capture => "capture",
             UserspaceReason::Renumber => "renumbering",
             UserspaceReason::Keepalive => "keepalive",

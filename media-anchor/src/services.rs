@@ -15,6 +15,7 @@ use media_types::RecordingFault;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::{Config, Sounds};
+use crate::voices::Voices;
 use crate::worker_share::WorkerShares;
 
 /// Above this mean load of the workers or of the relay threads, no further call is transcoded.
@@ -170,6 +171,7 @@ pub(crate) struct Services {
     /// The load of each relay thread, in percent. These threads run the light codecs.
     pub(crate) relay_loads: Vec<Count>,
     pub(crate) shares: WorkerShares,
+    pub(crate) voices: Voices,
     pub(crate) fax_program: Option<Vec<OsString>>,
     sounds: ArcSwap<Sounds>,
     directory: ArcSwapOption<PathBuf>,
@@ -185,6 +187,7 @@ impl Services {
         let loads = |threads| (0..threads).map(|_| Count::default()).collect();
         let services = Services {
             worker_loads: loads(workers),
+            voices: Voices::default(),
             relay_loads: loads(config.relay_threads.max(1)),
             shares: WorkerShares::new(workers),
             fax_program: config.fax_program.clone(),

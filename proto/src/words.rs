@@ -55,6 +55,9 @@ words! {
         Listen = "listen",
         SendDtmf = "keys",
         Stop = "stop",
+        Invite = "invite",
+        Mode = "mode",
+        Dismiss = "dismiss",
     }
 }
 

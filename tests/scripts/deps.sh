@@ -43,7 +43,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
     curl python3-yaml python3-websockets pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind
-    qemu-system-x86 kmod secsipidx prometheus-alertmanager rsyslog rsyslog-gnutls)
+    qemu-system-x86 kmod secsipidx prometheus-alertmanager rsyslog rsyslog-gnutls kamailio-extra-modules)
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
     freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip
     kamailio-ims-modules kamailio-presence-modules prosody)

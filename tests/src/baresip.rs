@@ -78,6 +78,18 @@ impl Baresip {
         Baresip::launch(ns, dir, phone, account, config_lines, "", Codec::LOUD_PCMA)
     }
 
+    /// Like [`Baresip::start_as`], with the given codec.
+    pub fn start_as_with(
+        ns: &str,
+        dir: &Path,
+        phone: &Phone,
+        account: &str,
+        config_lines: &str,
+        codec: Codec,
+    ) -> Baresip {
+        Baresip::launch(ns, dir, phone, account, config_lines, "", codec)
+    }
+
     /// Starts a phone with PCMA and a small generated picture in VP8, which does not register.
     pub fn start_with_video(ns: &str, dir: &Path, phone: &Phone, config_lines: &str) -> Baresip {
         let host = phone.listen.rsplit_once(':').map_or(phone.listen, |(host, _)| host);
@@ -120,8 +132,11 @@ impl Baresip {
             "sox",
             &format!("-r {rate_hz} -n {format} {path}/in.wav synth 60 sine {tone} {effects}"),
         );
+        // The first line with a key counts, so a test's own audio devices come first.
+        let devices = config_lines.lines().filter(|line| line.starts_with("audio_"));
+        let devices: String = devices.flat_map(|line| [line, "\n"]).collect();
         let config = format!(
-            "poll_method epoll\nsip_listen {listen}\nsip_trans_def {transport}\n\
+            "{devices}poll_method epoll\nsip_listen {listen}\nsip_trans_def {transport}\n\
              audio_source aufile,{path}/in.wav\naudio_player aubridge,nobody\n\
              audio_buffer 20-160\nrtp_ports 10000-10100\nrtcp_mux no\n\
              module_path /usr/lib/baresip/modules\nmodule {module}.so\nmodule aufile.so\n\

@@ -17,6 +17,7 @@ const ABOVE_THE_B2BUA: &[&str] = &[
     "sbc-prepaid-call",
     "sbc-queues-call",
     "sbc-rehearsal",
+    "sbc-supervision-call",
 ];
 
 /// The core and all crates that it may depend on. None of them gives it a socket, a clock or a file.
@@ -28,6 +29,7 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-bot-types",
     "sbc-bots-call",
     "sbc-cdr-words",
+    "sbc-compression",
     "sbc-contract",
     "sbc-core",
     "sbc-duration-warning-call",
@@ -40,6 +42,8 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-queues-call",
     "sbc-routing",
     "sbc-sip",
+    "sbc-supervision-call",
+    "sbc-supervision-types",
     "sbc-transaction",
 ];
 

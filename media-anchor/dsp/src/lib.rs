@@ -18,6 +18,7 @@ mod codec;
 mod dtmf;
 mod fir;
 mod library;
+mod mixer;
 mod mos;
 mod packet;
 mod record;
@@ -33,6 +34,7 @@ pub use codec::{
 };
 pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader, ProbedAudio, Segments, ToneProbe};
 pub use library::library_function;
+pub use mixer::{MixFormat, Mixer};
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};

@@ -6,6 +6,7 @@
 mod amr;
 mod capture;
 mod error;
+mod mixing;
 mod processing;
 mod protection;
 mod quality;
@@ -22,6 +23,7 @@ pub use capture::{
     PacketDirection,
 };
 pub use error::MediaError;
+pub use mixing::{Mixing, VoiceId};
 pub use processing::{
     AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, PacketTime, Play, PlayMode,
     Processing, T38, Transcoding,

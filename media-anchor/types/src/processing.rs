@@ -6,6 +6,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::amr::{AmrBand, AmrFormat};
+use crate::mixing::Mixing;
 use crate::protection::EventFormat;
 use crate::recording::Tap;
 
@@ -46,6 +47,8 @@ pub struct Processing {
     pub rtcp: OwnRtcp,
     /// The destinations for copies of the endpoint's audio.
     pub tap: Tap,
+    /// Set while the call has a third party.
+    pub mixing: Option<Box<Mixing>>,
 }
 
 impl Processing {

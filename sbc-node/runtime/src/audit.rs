@@ -37,6 +37,8 @@ pub enum Via {
     /// Another node, on its own behalf.
     Cluster,
     Signal,
+    /// A phone or a bot, by its call.
+    Call,
 }
 
 impl Via {
@@ -48,6 +50,7 @@ impl Via {
             Via::Http => "http",
             Via::Cluster => "cluster",
             Via::Signal => "signal",
+            Via::Call => "call",
         }
     }
 }

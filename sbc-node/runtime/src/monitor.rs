@@ -190,7 +190,7 @@ impl Monitor {
             Some(PeerKind::Bot) => {
                 trunk.calls() > 0 || self.health.lock().traffic.is_in_use(unix_ms(), trunk.name())
             }
-            Some(PeerKind::Queue | PeerKind::Slot) | None => false,
+            Some(PeerKind::Queue | PeerKind::Slot | PeerKind::Mixer) | None => false,
         };
         match condition {
             _ if !trunk.is_up() => TrunkHealth::Down,

@@ -91,6 +91,8 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("search of CDRs", cdr_search::assemble),
     real("notifications", sbc_notify::assemble),
     real("audit", audit::assemble),
+    #[cfg(feature = "full")]
+    real("audit of third parties", sbc_supervision::assemble),
     // These work on the ports and components of all others, and so stay last.
     simulated("ports", Assembly::connect_ports),
     real("reload", reload::assemble),

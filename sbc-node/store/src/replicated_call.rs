@@ -398,6 +398,7 @@ pub(crate) mod tests {
                     queue: transfer_of.map(|_| billing::example_queue()),
                     sms: None,
                     capture: transfer_of.map(|_| sbc_contract::CaptureContent::Audio),
+                    supervision: transfer_of.map(|_| billing::example_supervision()),
                     vector: transfer_of.and(billing::example_vector()),
                     identity: transfer_of.map(|_| billing::example_identity()),
                     transfer_of: transfer_of.map(CallId),

@@ -114,6 +114,13 @@ impl StreamContext<'_> {
         self.outputs.push_back(Output::Dropped(reason));
     }
 
+    /// Counts a packet from the endpoint of a side that goes into a mix, like one that is relayed.
+    pub(super) fn count_mixed(&mut self, from: Side, len: usize) {
+        if let Some(stream) = self.stream() {
+            stream.cell.side(from).media(len);
+        }
+    }
+
     /// Sends a packet from the endpoint of a side to the other endpoint, and counts it.
     pub(super) fn relay(&mut self, from: Side, mut data: Vec<u8>) {
         let (by, to) = match self.seal(self.index, from.other(), &mut data) {

@@ -112,7 +112,7 @@ impl Copier {
                 }
                 Piece::Bad(_) => context.services.counts.bad_payloads.add(1),
                 Piece::Late => context.services.counts.worker_drops.add(1),
-                Piece::Removed(_) | Piece::Key(_) | Piece::Overtaken => {}
+                Piece::Removed(_) | Piece::Key(_) | Piece::Overtaken | Piece::Mixed(_) => {}
             }
         }
     }

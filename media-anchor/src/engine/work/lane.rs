@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 
 use super::super::Output;
 use super::context::StreamContext;
+use super::mix::{MixTask, MixedFrame};
 use crate::links::SideId;
 use crate::rtp;
 use crate::worker_share::WorkerShare;
@@ -61,6 +62,8 @@ pub(super) enum Piece {
     Late,
     /// The packet was dropped because later ones had been transcoded.
     Overtaken,
+    /// A frame of a mix. Unlike the other pieces, it is for the endpoint of the job's own side.
+    Mixed(Box<MixedFrame>),
 }
 
 impl From<Transcoded<'_>> for Piece {
@@ -218,9 +221,11 @@ impl Lane {
             worker: self.share.get_or_insert_with(assign).worker(),
             side_id: SideId { session: context.session.id, stream: context.index, side },
             lane: self.number,
-            transcoder: self.transcoder.clone(),
-            mode_request: self.mode_request,
-            input,
+            task: Task::Transcode {
+                transcoder: self.transcoder.clone(),
+                mode_request: self.mode_request,
+                input,
+            },
         };
         context.outputs.push_back(Output::Job(job));
         Pieces::new()
@@ -240,7 +245,7 @@ impl Lane {
     }
 }
 
-/// One packet with its transcoder.
+/// One packet with its transcoder, or one frame of a mix.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) queued: Instant,
@@ -248,9 +253,13 @@ pub(crate) struct Job {
     pub(crate) worker: usize,
     side_id: SideId,
     lane: u32,
-    transcoder: Arc<Mutex<Transcoder>>,
-    mode_request: Option<u8>,
-    input: Input,
+    task: Task,
+}
+
+#[derive(Debug)]
+enum Task {
+    Transcode { transcoder: Arc<Mutex<Transcoder>>, mode_request: Option<u8>, input: Input },
+    Mix(MixTask),
 }
 
 /// The result of a [`Job`].
@@ -263,23 +272,47 @@ pub(crate) struct Done {
 }
 
 impl Job {
+    /// Gives a worker one frame of the mix for the endpoint of a side.
+    pub(super) fn queue_mix(
+        context: &mut StreamContext,
+        side: Side,
+        lane: u32,
+        worker: usize,
+        task: MixTask,
+    ) {
+        let side_id = SideId { session: context.session.id, stream: context.index, side };
+        let job = Job { queued: context.now, worker, side_id, lane, task: Task::Mix(task) };
+        context.outputs.push_back(Output::Job(job));
+    }
+
     /// Whether the job needs a codec.
     pub(crate) fn is_audio(&self) -> bool {
-        matches!(self.input, Input::Audio(_) | Input::Pause)
+        match &self.task {
+            Task::Transcode { input, .. } => matches!(input, Input::Audio(_) | Input::Pause),
+            Task::Mix(_) => true,
+        }
     }
 
     pub(crate) fn run(self) -> Done {
-        let mut transcoder = self.transcoder.lock();
-        if let Some(highest) = self.mode_request {
-            transcoder.request_mode(highest);
-        }
-        let pieces = transcode(&mut transcoder, self.input);
+        let pieces = match self.task {
+            Task::Transcode { transcoder, mode_request, input } => {
+                let mut transcoder = transcoder.lock();
+                if let Some(highest) = mode_request {
+                    transcoder.request_mode(highest);
+                }
+                transcode(&mut transcoder, input)
+            }
+            Task::Mix(task) => SmallVec::from([Piece::Mixed(Box::new(task.run()))]),
+        };
         Done { side_id: self.side_id, lane: self.lane, pieces }
     }
 
     /// Drops the packet on a worker that is behind.
     pub(crate) fn skip(self) -> Done {
-        let pieces = skip(&mut self.transcoder.lock(), &self.input);
+        let pieces = match &self.task {
+            Task::Transcode { transcoder, input, .. } => skip(&mut transcoder.lock(), input),
+            Task::Mix(_) => SmallVec::from([Piece::Late]),
+        };
         Done { side_id: self.side_id, lane: self.lane, pieces }
     }
 
@@ -355,9 +388,11 @@ impl Job {
             worker: 0,
             side_id: SideId { session: crate::ids::SessionId(1), stream: 0, side: Side::A },
             lane: 0,
-            transcoder: Arc::new(Mutex::new(Transcoder::new(plan))),
-            mode_request: None,
-            input: Input::Audio(rtp::build(header, &[0xd5; 160])),
+            task: Task::Transcode {
+                transcoder: Arc::new(Mutex::new(Transcoder::new(plan))),
+                mode_request: None,
+                input: Input::Audio(rtp::build(header, &[0xd5; 160])),
+            },
         }
     }
 }

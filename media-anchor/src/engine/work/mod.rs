@@ -9,6 +9,7 @@
 //! - `screen.rs`: the DTMF digits that only signalling gets
 //! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
 //! - `outlet.rs`, `player.rs`, `dtmf.rs`, `keepalive.rs`: the media to an endpoint
+//! - `mix.rs`: the voice of a third party, and the voices that it hears
 //! - `reporter.rs`: our own RTCP
 //! - `taps.rs`, `copy.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
@@ -21,23 +22,26 @@ mod gateway;
 mod inlet;
 mod keepalive;
 mod lane;
+mod mix;
 mod outlet;
 mod player;
 mod reporter;
 mod screen;
 mod taps;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_crypto::cache::prefetch;
 use media_dsp::{DtmfEvent, Header, mode_request};
-use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, Processing, Side};
+use media_types::{AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, Processing, Side};
 
 use crate::events::Event;
 use crate::ids::slot;
 use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
+use crate::voices::Voice;
 pub(super) use context::StreamContext;
 use gateway::Gateway;
 pub(crate) use gateway::{FaxCommand, FaxStep};
@@ -85,6 +89,8 @@ struct End {
     inlet: Inlet,
     outlet: Outlet,
     reporter: Option<Box<Reporter>>,
+    /// Set while other sessions may hear the endpoint.
+    voice: Option<Arc<Voice>>,
 }
 
 /// Whether an endpoint's audio is in no format that we know. It may be encrypted from end to end,
@@ -101,6 +107,7 @@ impl Work {
             inlet: Inlet::default(),
             outlet: Outlet::new(seed),
             reporter: None,
+            voice: None,
         };
         Work {
             ends: seed.map(end),
@@ -217,6 +224,8 @@ impl Work {
             end.inlet.taken_at.get_or_insert(context.now);
         }
         end.outlet.configure(context, side, &end.processing);
+        let speaks_as = end.processing.mixing.as_ref().and_then(|mixing| mixing.speaks_as);
+        end.voice = speaks_as.map(|id| context.services.voices.voice(id));
         if end.processing.rtcp == OwnRtcp::Never {
             end.reporter = None;
         } else if end.reporter.is_none() {
@@ -301,7 +310,9 @@ impl Work {
         let reports = self.ends.iter().any(|end| end.processing.rtcp == OwnRtcp::Always);
         let others =
             tapped.then_some(UserspaceReason::Tap).or(reports.then_some(UserspaceReason::Rtcp));
-        self.userspace_reason = self.lasting.or(outlets).or(screens).or(others);
+        let voices =
+            self.ends.iter().any(|end| end.voice.is_some()).then_some(UserspaceReason::Mix);
+        self.userspace_reason = self.lasting.or(outlets).or(voices).or(screens).or(others);
     }
 
     /// Loads the lanes into the processor's caches. Each packet checks the deadlines of both.
@@ -367,6 +378,12 @@ impl Work {
         let codec = rtp::codec_of(&from.processing.formats, header.payload_type);
         let is_noise = from.processing.comfort_noise == Some(header.payload_type);
         to.outlet.hear(context, side.other(), codec, if is_noise { &[] } else { payload });
+        if let Some(voice) = &from.voice
+            && event.is_none()
+            && let Some(codec) = codec.or_else(|| converted_codec(&from.processing, header))
+        {
+            voice.speak(codec, header, payload);
+        }
         if let Some(highest) = codec.and_then(|codec| mode_request(codec, payload)) {
             to.inlet.request_mode(highest);
         }
@@ -381,8 +398,9 @@ impl Work {
     pub(super) fn done(&mut self, context: &mut StreamContext, done: Done) {
         let Some(done) = self.taps.done(context, done) else { return };
         let side = done.side_id.side;
-        // The transcoding may have changed meanwhile.
-        if self.ends[slot(side)].inlet.has_lane(done.lane) {
+        // The transcoding or the mix may have changed meanwhile.
+        let End { inlet, outlet, .. } = &self.ends[slot(side)];
+        if inlet.has_lane(done.lane) || outlet.has_mix(done.lane) {
             self.deliver(context, side, done.pieces);
         }
     }
@@ -451,6 +469,13 @@ impl Work {
         for piece in pieces {
             let (from, to) = self.pair(side);
             match piece {
+                // The call of a third party has no other side. Its voice is heard all the same.
+                Piece::Audio(packet) if from.voice.is_some() && !context.reaches(side.other()) => {
+                    context.count_mixed(side, packet.len());
+                }
+                Piece::Mixed(frame) => {
+                    self.ends[slot(side)].outlet.send_mixed(context, side, &frame, &self.taps);
+                }
                 Piece::Audio(packet) => {
                     from.inlet.accept();
                     to.outlet.relay(context, side, packet, false);
@@ -490,6 +515,12 @@ impl Work {
             Side::B => (b, a),
         }
     }
+}
+
+/// The codec of a packet that the endpoint may send, although it has not agreed to receive it.
+fn converted_codec(processing: &Processing, header: Header) -> Option<AudioCodec> {
+    let mut formats = processing.convert.iter().map(|transcoding| transcoding.from);
+    formats.find(|format| format.payload_type == header.payload_type).map(|format| format.codec)
 }
 
 fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {

@@ -1,7 +1,7 @@
 //! The media to one endpoint: the packets of the other side, prompts and DTMF digits.
 //!
 //! All of them leave in one RTP source (`engine/source/`). A digit takes the place of a prompt, and
-//! both take that of the other side's audio.
+//! both take that of the other side's audio, or of the mix that contains it.
 
 use std::time::Instant;
 
@@ -11,6 +11,7 @@ use media_types::{AudioCodec, AudioFormat, Digit, Processing, Side};
 use super::context::StreamContext;
 use super::dtmf::{DtmfFormat, DtmfSender};
 use super::keepalive::Keepalive;
+use super::mix::{Mix, MixPlan, MixedFrame, RECORDED_AS};
 use super::player::{Frame, Player};
 use super::taps::Taps;
 use crate::events::Event;
@@ -21,6 +22,9 @@ pub(super) struct Outlet {
     /// Random bits for the source, if it begins with our own packet.
     pub(super) seed: u64,
     player: Option<Box<Player>>,
+    mix: Option<Box<Mix>>,
+    /// The number of mixes so far.
+    mixes: u32,
     key_format: Option<DtmfFormat>,
     keys: Option<Box<DtmfSender>>,
     keepalive: Option<Keepalive>,
@@ -42,6 +46,8 @@ impl Outlet {
         Outlet {
             seed,
             player: None,
+            mix: None,
+            mixes: 0,
             key_format: None,
             keys: None,
             keepalive: None,
@@ -51,6 +57,9 @@ impl Outlet {
 
     /// The reason why the packets to the endpoint need userspace.
     pub(super) fn userspace_reason(&self) -> Option<UserspaceReason> {
+        if self.mix.is_some() {
+            return Some(UserspaceReason::Mix);
+        }
         if self.player.is_some() {
             return Some(UserspaceReason::Play);
         }
@@ -65,7 +74,8 @@ impl Outlet {
         match self.delay {
             Delay::None => {
                 let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
-                keys.into_iter().chain(self.keepalive.map(Keepalive::deadline)).min()
+                let mix = self.mix.as_ref().map(|mix| mix.deadline());
+                keys.into_iter().chain(mix).chain(self.keepalive.map(Keepalive::deadline)).min()
             }
             Delay::Kernel => None,
             Delay::Until(at) => Some(at),
@@ -90,8 +100,13 @@ impl Outlet {
         self.player.as_ref().is_some_and(|player| player.is_suspended())
     }
 
-    /// Gives the source the clock of the endpoint's codec, and begins or ends its keepalives.
+    /// Gives the source the clock of the endpoint's codec, and begins or ends its keepalives and its mix.
     pub(super) fn configure(&mut self, context: &mut StreamContext, side: Side, to: &Processing) {
+        let plan = MixPlan::of(to);
+        if self.mix.as_ref().map(|mix| &mix.plan) != plan.as_ref() {
+            self.mixes = self.mixes.wrapping_add(1);
+            self.mix = plan.map(|plan| Box::new(Mix::new(context, plan, self.mixes)));
+        }
         if self.keepalive.map(Keepalive::every) != to.keepalive {
             self.keepalive = to.keepalive.map(|every| Keepalive::new(context.now, every));
         }
@@ -151,7 +166,7 @@ impl Outlet {
     /// Sends a packet from the endpoint of `from`, unless a prompt or a DTMF digit takes its place.
     /// Its own DTMF passes beside a prompt.
     pub(super) fn relay(
-        &self,
+        &mut self,
         context: &mut StreamContext,
         from: Side,
         mut packet: Vec<u8>,
@@ -166,9 +181,35 @@ impl Outlet {
         if self.is_keying() || (self.is_playing(now) && !is_event) {
             return source.skip(now, header);
         }
+        if !is_event && let Some(mix) = &mut self.mix {
+            source.skip(now, header);
+            context.count_mixed(from, packet.len());
+            return mix.add_relayed(packet);
+        }
         if let Some(sent) = source.relay(now, header, is_event) {
             sent.write_to(&mut packet);
             context.relay(from, packet);
+        }
+    }
+
+    pub(super) fn has_mix(&self, number: u32) -> bool {
+        self.mix.as_ref().is_some_and(|mix| mix.number == number)
+    }
+
+    /// Sends a frame of the mix, unless a prompt or a DTMF digit takes its place.
+    pub(super) fn send_mixed(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        frame: &MixedFrame,
+        taps: &Taps,
+    ) {
+        if let Some(voices) = &frame.recorded {
+            taps.played(context, side, RECORDED_AS, voices, frame.due);
+        }
+        let is_replaced = self.is_keying() || self.is_playing(context.now);
+        if !is_replaced && let Some(mix) = &mut self.mix {
+            mix.send(context, side, frame);
         }
     }
 
@@ -227,6 +268,9 @@ impl Outlet {
         self.release_digits(context, has_begun);
         self.send_digits(context, side, now);
         self.send_sound(context, side, processing, taps);
+        if let Some(mix) = &mut self.mix {
+            mix.pace(context, side, processing);
+        }
         if let Some(keepalive) = &mut self.keepalive {
             keepalive.pace(context, side, processing);
         }

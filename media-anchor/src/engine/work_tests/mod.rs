@@ -8,6 +8,7 @@ mod fax;
 mod generated;
 mod keepalive;
 mod listeners;
+mod mixing;
 mod mos;
 mod network;
 mod receiver;

@@ -254,6 +254,8 @@ mod tests {
     struct NoShards;
 
     impl Sbc for NoShards {
+        fn third_party(&self, _: Path, _: String, _: sbc_supervision_types::SupervisionAction) {}
+
         fn send(&self, _: Path, _: Bytes) {}
 
         fn report(&self, _: Path, _: String, _: BotReport) {}

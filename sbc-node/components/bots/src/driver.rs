@@ -115,6 +115,7 @@ impl Driver {
                     }
                 }
                 Output::Report(tag, report) => self.sbc.report(self.path, tag, report),
+                Output::ThirdParty(tag, action) => self.sbc.third_party(self.path, tag, action),
                 // The call goes on if nobody waits for this any more.
                 Output::Begun(result) => _ = self.begun.take().map(|begun| begun.send(result)),
             }

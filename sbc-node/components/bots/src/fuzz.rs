@@ -31,7 +31,12 @@ pub fn fuzz_input(data: &[u8]) {
                     assert!(serde_json::from_str::<serde::de::IgnoredAny>(&reply).is_ok());
                 }
                 Ok(BotCommand::Clear | BotCommand::Keys(_)) | Err(_) => {}
-                Ok(BotCommand::Transfer(_) | BotCommand::Cancel | BotCommand::Accept) => {}
+                Ok(
+                    BotCommand::Transfer(_)
+                    | BotCommand::Cancel
+                    | BotCommand::Accept
+                    | BotCommand::ThirdParty(_),
+                ) => {}
             }
         }
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use media_types::InterfaceId;
 use sbc_bot_types::BotReport;
+use sbc_supervision_types::SupervisionAction;
 
 /// The path by which a SIP message has come to the gateway, and by which its answer goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,9 @@ pub trait Sbc: Send + Sync + 'static {
 
     /// Gives a shard the report for the CDR of the call in which it has this tag, without blocking.
     fn report(&self, path: Path, tag: String, report: BotReport);
+
+    /// Gives a shard the bot's request about a third party, for the same call and without blocking.
+    fn third_party(&self, path: Path, tag: String, action: SupervisionAction);
 
     /// Names a call of the bot with this [`Path::peer`]. `None` if no shard answers.
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>>;

@@ -70,7 +70,8 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
             cx.problem(name.span(), format!("there are two sounds \"{}\"", name.get_ref()));
         }
     }
-    if file.trunk.iter().any(|trunk| trunk.get_ref().max_duration_warning.is_some())
+    let warns = file.trunk.iter().any(|trunk| trunk.get_ref().max_duration_warning.is_some());
+    if (warns || file.supervision.is_some())
         && let Ok(tone) = Sound::from_tones(WARNING_TONE)
     {
         sounds.insert(TrunkConfig::WARNING_TONE.into(), tone);

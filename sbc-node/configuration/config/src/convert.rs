@@ -179,6 +179,7 @@ fn file_config(
     }
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
+    let supervision = super::supervision::convert(cx, file, registrar.as_ref());
     let xcap = super::xcap::convert(cx, file, of_users.as_deref(), presence.as_ref());
     let sip_limits = sip_limits(cx, &file.sip);
     let max_subscriptions = presence::relayed_max(node.shards);
@@ -194,7 +195,12 @@ fn file_config(
         connection_policies,
         product: product(cx, &file.node),
         interfaces: interfaces.into_iter().map(|d| d.interface).collect(),
-        calls: CallPolicy { recording, max_subscriptions, ..calls(cx, file, cluster.as_ref()) },
+        calls: CallPolicy {
+            recording,
+            max_subscriptions,
+            supervision,
+            ..calls(cx, file, cluster.as_ref())
+        },
         routing,
         muted_alarms: trunk::muted_alarms(file),
         alarm_thresholds: crate::alarms::convert(cx, file),

@@ -17,14 +17,14 @@ use super::{Config, raw};
 pub(super) const INTERFACE: &str = "(internal)";
 
 fn has_waiting_room(file: &raw::File) -> bool {
-    !file.queue.is_empty() || !file.park.is_empty()
+    !file.queue.is_empty() || !file.park.is_empty() || file.supervision.is_some()
 }
 
 pub(super) fn is_needed(file: &raw::File) -> bool {
     has_waiting_room(file) || file.trunk.iter().any(|trunk| trunk.get_ref().is_inside())
 }
 
-/// The trunk of the waiting room, if callers may wait.
+/// The trunk of the waiting room, if callers may wait or third parties be called.
 pub(super) fn waiting_room<'a>(
     file: &raw::File,
     mut interfaces: impl Iterator<Item = &'a Interface>,

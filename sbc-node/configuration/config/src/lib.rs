@@ -73,6 +73,7 @@ mod start;
 mod stir;
 mod stun;
 pub mod succession;
+mod supervision;
 pub mod template;
 mod tenants;
 mod trunk;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_contract::media::Latch;
 use sbc_contract::routing::{
-    CallerHeader, DialledHeader, Diversions, DtmfMode, EarlyMedia, FaxMode, Field, Hold,
-    MediaSecurity, PreconditionMode, RecordMode, RedirectExtra, Redirects, SessionTimerMode,
+    CallerHeader, Compression, DialledHeader, Diversions, DtmfMode, EarlyMedia, FaxMode, Field,
+    Hold, MediaSecurity, PreconditionMode, RecordMode, RedirectExtra, Redirects, SessionTimerMode,
     Strategy, Transfers,
 };
 use sbc_health::thresholds::CallCheck;
@@ -197,6 +197,9 @@ trunk_keys! {
     /// none, the SBC offers G.711, plus G722, G729 and opus if either trunk's `codecs` lists them.
     /// Default: `false`.
     [NoMedia] early_offer: bool => early_offer,
+    /// Compresses the [bodies](headers.md#compressed-bodies) of requests and responses to this trunk.
+    /// Default: none are compressed.
+    [NoDialogs] compression: Option<Compression> => compression,
     /// Callers from this trunk see [one early dialog](media.md#one-early-dialog) and one SDP
     /// answer, however many targets ring. Default: only on WebSocket, with
     /// `media-security = "dtls"`, and with `reinvite = false`.

@@ -668,6 +668,8 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[admin.tls]", "[admin.tls]\n~"),
         ("[console]", "[console]\n~"),
         ("[console.oidc]", "[console]\n[console.oidc]\n~"),
+        ("[supervision]", "[supervision]\n~"),
+        ("[[supervision.supervisor]]", "[supervision]\n[[supervision.supervisor]]\n~"),
         ("[xcap]", "[xcap]\n~"),
         ("[history]", "[history]\n~"),
         ("[cluster]", "[cluster]\n~"),

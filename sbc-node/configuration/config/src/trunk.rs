@@ -90,6 +90,9 @@ fn one(
     interfaces: &[InterfaceParts],
 ) -> TrunkConfig {
     cx.name(&raw.name);
+    if raw.compression.is_some() {
+        cx.needs_full_build(raw.name.span(), "compression of bodies");
+    }
     let users = registrar::domain(file, raw.name.get_ref());
     // `class.rs` reports a class that does not exist. The one that was meant may have the missing keys.
     let lacks_class = raw.class.as_ref().is_some_and(|name| {

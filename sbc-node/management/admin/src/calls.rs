@@ -8,7 +8,7 @@ use sbc_contract::call_id::CallId;
 use sbc_contract::media::Side;
 use sbc_contract::{
     CallState, CallSummary, Command as CoreCommand, Control, Dial, DtmfDigits, Input, NotDialled,
-    Obstacle, Prompt, RecordingAction,
+    Obstacle, Prompt, RecordingAction, SupervisionRefusal,
 };
 use sbc_edge::telemetry::trace::Watched;
 use sbc_files::names::Filter;
@@ -28,7 +28,7 @@ use tonic::Status;
 
 use crate::service::{Replies, service};
 use crate::tenant::{Party, Share, Tenant};
-use crate::{convert, peers, prompts};
+use crate::{convert, peers, prompts, third_party};
 
 /// Maximum number of rows of a list, unless the whole table is asked for.
 const ROWS_MAX: usize = 10_000;
@@ -51,7 +51,7 @@ service! {
         fn hangup(pb::HangupRequest) -> pb::HangupReply =
             operate(hangup_outcome, Full) => confined(own_hangup);
         fn change(pb::ChangeCallRequest) -> pb::ChangeCallReply =
-            operate(done, Full) => confined(own_change);
+            operate(done, Full).hears_audio_if(third_party::hears_audio) => confined(own_change);
         fn start(pb::StartCallRequest) -> pb::StartCallReply =
             operate(done, Full) => confined(own_start);
         fn trace(pb::TraceRequest) -> Replies<pb::TraceEvent> = operate(done, Full) => Denied;
@@ -92,6 +92,9 @@ fn control(context: &Context, request: &pb::ChangeCallRequest) -> Result<Control
         CallAction::RecordPause => return record(RecordingAction::Pause, &request.by),
         CallAction::RecordResume => return record(RecordingAction::Resume, &request.by),
         CallAction::RecordStop => return record(RecordingAction::Stop, &request.by),
+        CallAction::Invite | CallAction::Mode | CallAction::Dismiss => {
+            return third_party::control(request, action, side);
+        }
         CallAction::Play => {
             Prompt::Play { sound: prompts::sound(&request.sound, sounds)?, repeat: request.repeat }
         }
@@ -127,6 +130,12 @@ pub(crate) fn refused(obstacle: Obstacle) -> Status {
         | Obstacle::Uncapturable(_)
         | Obstacle::NotCaptured
         | Obstacle::RecordingRequired => Status::failed_precondition(text),
+        Obstacle::ThirdParty(SupervisionRefusal::NoRight | SupervisionRefusal::OtherTenant) => {
+            Status::permission_denied(text)
+        }
+        Obstacle::ThirdParty(SupervisionRefusal::Full) => Status::resource_exhausted(text),
+        Obstacle::ThirdParty(SupervisionRefusal::NoSide) => Status::invalid_argument(text),
+        Obstacle::ThirdParty(_) => Status::failed_precondition(text),
         Obstacle::NoMajority => Status::unavailable(text),
         Obstacle::Target | Obstacle::Keys => Status::invalid_argument(text),
     }
@@ -198,10 +207,15 @@ pub(crate) async fn show(
 ) -> Result<pb::ShowCallReply, Status> {
     let id = call_id(&request.id)?;
     let now_ms = unix_ms();
+    let has_third_parties = context.running.load().config.calls.supervision.is_some();
     let answers = context
         .shards
         .ask(move |core, _, anchor| {
-            let call = core.call(id)?;
+            let mut call = core.call(id)?;
+            if has_third_parties && call.third_party.is_none() {
+                let mut all = core.calls().filter(|it| it.state != CallState::Ending);
+                call.third_party = all.find_map(|it| it.third_party.filter(|it| it.call == id));
+            }
             let mut streams = call.media.map(|media| anchor.stats(media)).unwrap_or_default();
             call.describe_streams(&mut streams);
             Some((call, streams))
@@ -531,6 +545,7 @@ async fn own_change(
             ));
         }
         change @ (Control::Hold | Control::Resume | Control::Record { .. }) => change,
+        Control::ThirdParty(request) => third_party::for_tenant(&tenant, &share, request)?,
         Control::Connect { stays, to } => own_transfer(&tenant, &share, stays, to)?,
         Control::Refer { by, to } => own_transfer(&tenant, &share, by.other(), to)?,
     };

@@ -33,7 +33,7 @@ pub(crate) fn call(
         from_name: call.from_name.clone(),
         to: peers::text(&call.to),
         dialled: peers::text(&call.dialled),
-        trunk_a: call.a.leg.trunk.to_string(),
+        trunk_a: peers::trunk(&call.a.leg.trunk),
         trunk_b: call.b.as_ref().map(|b| peers::trunk(&b.leg.trunk)).unwrap_or_default(),
         started_ms: call.started_ms,
         answered_ms: call.answered_ms.unwrap_or(0),
@@ -41,13 +41,15 @@ pub(crate) fn call(
         shard: u32::try_from(shard).unwrap_or(u32::MAX),
         unheard_sides: Vec::new(),
         queue: peers::stay(names, call, now_ms),
+        third_party: call.third_party.as_ref().map(crate::third_party::summary),
     }
 }
 
 /// The sides of an answered call of which none of its `streams` has relayed anything.
 pub(crate) fn unheard_sides(call: &CallSummary, streams: &[StreamStats]) -> Vec<String> {
     let mut sides = Vec::new();
-    let waits = call.b.as_ref().is_some_and(|b| peers::trunk(&b.leg.trunk).is_empty());
+    let mut legs = call.b.iter().chain([&call.a]);
+    let waits = legs.any(|leg| peers::trunk(&leg.leg.trunk).is_empty());
     if call.state != CallState::Up || call.is_held || waits || streams.is_empty() {
         return sides;
     }

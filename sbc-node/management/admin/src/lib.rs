@@ -51,6 +51,7 @@ pub mod snmp;
 mod support;
 mod takeover;
 mod tenant;
+mod third_party;
 mod trunks;
 mod users;
 mod versions;

@@ -252,6 +252,8 @@ pub(super) enum Calls {
     },
     #[command(flatten)]
     Prompts(super::prompts::Prompts),
+    #[command(flatten)]
+    ThirdParty(super::third_party::ThirdParty),
     /// Start, pause, resume or stop the recording of a call.
     Record(super::recording::Record),
     /// Show a live SIP ladder of one call, or of all calls.

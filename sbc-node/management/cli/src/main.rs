@@ -45,6 +45,7 @@ mod run;
 mod sheet;
 mod shell;
 mod support;
+mod third_party;
 mod undo;
 mod users;
 mod versions;

@@ -166,6 +166,11 @@ pub(super) fn call(reply: &pb::ShowCallReply) {
         println!("  to        {}", names::readable(&call.to));
         println!("  dialled   {}", names::readable(&call.dialled));
         println!("  started   {}", Utc(call.started_ms));
+        match &call.third_party {
+            Some(it) if it.call == call.id => println!("  third     {}, {}", it.party, it.mode),
+            Some(it) => println!("  watches   call {}, {}", it.call, it.mode),
+            None => {}
+        }
         if let Some(wait) = call.wait() {
             println!("  waits     {} in {}", duration(call.duration_ms), wait.title());
         } else if call.answered_ms > 0 {

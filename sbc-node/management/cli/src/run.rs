@@ -169,6 +169,7 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
     match command {
         Calls::Record(record) => super::recording::run(channel, record).await,
         Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
+        Calls::ThirdParty(command) => super::third_party::run(client, command).await,
         Calls::Export(export) => super::export::call(channel, export).await,
         Calls::Search(search) => history::search(channel, *search, json).await,
         Calls::Explain { id, ladder: true, full, .. } => {

@@ -20,7 +20,7 @@ use sbc_contract::script::Vars;
 use sbc_contract::text::Dotted;
 use sbc_contract::{
     AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrIdentity, CdrLeg, CdrText, Gap,
-    RecordingFailure, RecordingPart,
+    RecordingFailure, RecordingPart, SupervisionEntry,
 };
 use sbc_contract::{QueueEntry, QueueOutcome};
 use sbc_files::names;

@@ -160,6 +160,13 @@ macro_rules! cdr_fields {
                 /// The caller's asserted number, [signatures](stir-shaken.md) and [screening](screening.md).
                 /// Absent for a call without any.
                 [routing] identity: Option<Identity> = IfAny(cdr.billing.identity.as_ref()),
+                /// In the call to a [third party](supervision.md): the call that it has watched last. Absent
+                /// for other calls.
+                [routing] third_party_of: Option<String> = IfAny(cdr.billing.third_party().map(|it| it.call)),
+                /// The steps of the call's third parties, and the requests for one that were refused; the
+                /// first 32. Absent if there were none.
+                [routing] third_parties: Vec<ThirdPartyStep>
+                    = IfAny(cdr.billing.supervision.as_ref().and_then(|it| filled(&it.entries))),
             }
 
             /// The caller's identity
@@ -382,6 +389,21 @@ macro_rules! cdr_fields {
                 /// Earlier queues that passed the call on without letting it wait. Absent if there
                 /// were none.
                 turned_away: Vec<QueueRefusal> = IfAny(filled(&entry.turned_away)),
+            }
+
+            /// A step of a third party
+            ThirdPartyStep(entry in SupervisionEntry) {
+                /// The time of the step.
+                at: Option<Utc> = Utc(entry.at_ms),
+                /// `invited`; `listen`, `whisper` or `join`, when the third party is connected in that mode;
+                /// `left`, also if it never answered; or `refused`.
+                step: String = entry.step.as_str(),
+                /// The address of record or the number of the third party.
+                party: String = entry.party,
+                /// The account, user or bot that caused the step, or `sbc`.
+                by: String = entry.by,
+                /// The reason for a refusal. Absent for other steps.
+                reason: Option<String> = IfAny(entry.reason.as_ref()),
             }
 
             /// A queue that has turned a call away

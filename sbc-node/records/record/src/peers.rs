@@ -70,6 +70,8 @@ pub enum PeerKind {
     Xmpp,
     Queue,
     Slot,
+    /// The caller of a third party. Its name is the id of the watched call.
+    Mixer,
 }
 
 impl PeerKind {
@@ -81,11 +83,19 @@ impl PeerKind {
             PeerKind::Xmpp => "XMPP server",
             PeerKind::Queue => "queue",
             PeerKind::Slot => "slot",
+            PeerKind::Mixer => "mixer",
         }
     }
 
     pub fn named(word: &str) -> Option<PeerKind> {
-        let all = [PeerKind::Bot, PeerKind::Smsc, PeerKind::Xmpp, PeerKind::Queue, PeerKind::Slot];
+        let all = [
+            PeerKind::Bot,
+            PeerKind::Smsc,
+            PeerKind::Xmpp,
+            PeerKind::Queue,
+            PeerKind::Slot,
+            PeerKind::Mixer,
+        ];
         all.into_iter().find(|kind| kind.as_str() == word)
     }
 

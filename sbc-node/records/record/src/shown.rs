@@ -62,6 +62,10 @@ impl ShownCall {
 
     /// The sides that send media. A queue sends none: the relay plays its music.
     pub fn senders(&self) -> &'static [Side] {
+        // A third party that listens may have muted its phone.
+        if self.record.third_party_of.is_some() {
+            return &[];
+        }
         if self.has_waited { &[Side::Caller] } else { &Side::BOTH }
     }
 
@@ -122,6 +126,9 @@ fn internal_peers(record: &CallRecord, names: &PeerNames) -> Vec<InternalPeer> {
             all.push(InternalPeer::new(PeerKind::Slot, &queue.name));
         }
         Some(queue) => all.push(names.room(&queue.name)),
+        None if let Some(watched) = &record.third_party_of => {
+            all.push(InternalPeer::new(PeerKind::Mixer, watched));
+        }
         None if has_room => all.push(names.room("")),
         None => {}
     }

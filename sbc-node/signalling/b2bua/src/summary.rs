@@ -52,6 +52,7 @@ pub fn summarise(call: CallView<'_>) -> CallSummary {
         encryptions: call.encryptions(),
         transcodings: call.media.transcodings().collect(),
         queue: queue(call),
+        third_party: call.facts.billing().third_party().cloned(),
     }
 }
 

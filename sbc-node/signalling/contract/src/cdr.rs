@@ -350,6 +350,8 @@ pub struct Billing {
     pub identity: Option<Box<CdrIdentity>>,
     /// The call's media is captured.
     pub capture: Option<media_types::CaptureContent>,
+    /// `None` unless a third party was asked for, or this is the call to one.
+    pub supervision: Option<Box<crate::Supervision>>,
 }
 
 impl Billing {

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use crate::media::Side;
 use crate::registrar::AmbiguousUser;
-use crate::{CaptureContent, CaptureRefusal, DtmfDigits, RecordingAction, RecordingFailure};
+use crate::{
+    CaptureContent, CaptureRefusal, DtmfDigits, RecordingAction, RecordingFailure,
+    SupervisionRefusal, SupervisionRequest,
+};
 
 /// The maximum number of DTMF digits that are collected or sent at once.
 pub const DIGITS_MAX: usize = 32;
@@ -33,6 +36,8 @@ pub enum Control {
     Record { action: RecordingAction, by: Box<str> },
     /// Begins the capture of the media, or ends it for `None`. The call need not be answered yet.
     Capture(Option<CaptureContent>),
+    /// Invites a third party, changes its mode, or dismisses it. A service carries this out.
+    ThirdParty(Box<SupervisionRequest>),
 }
 
 /// An application's command for the audio of one side.
@@ -83,6 +88,8 @@ pub enum Obstacle {
     Uncapturable(#[from] CaptureRefusal),
     #[error("the call is not being captured")]
     NotCaptured,
+    #[error(transparent)]
+    ThirdParty(#[from] SupervisionRefusal),
 }
 
 /// A call to start for a user.

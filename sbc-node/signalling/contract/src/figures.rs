@@ -37,13 +37,18 @@ impl Cdr {
         self.b.as_ref().filter(|leg| *leg.trunk != *TrunkConfig::WAITING_ROOM)
     }
 
+    /// The calling side, unless this is the call to a third party.
+    pub fn leg_from_trunk(&self) -> Option<&CdrLeg> {
+        (*self.a.trunk != *TrunkConfig::WAITING_ROOM).then_some(&self.a)
+    }
+
     /// The legs of an answered call whose audio can be judged.
     pub fn audio(&self) -> impl Iterator<Item = (&CdrLeg, LegAudio)> {
         let [a_is_missing, b_is_missing] = self.missing_audio();
         let a_quality = self.media.iter().find_map(|stream| stream.a.quality);
         let b_quality = self.media.iter().find_map(|stream| stream.b.quality);
         let sides = [
-            (Some(&self.a), a_is_missing, a_quality),
+            (self.leg_from_trunk(), a_is_missing, a_quality),
             (self.leg_to_trunk(), b_is_missing, b_quality),
         ];
         sides.into_iter().filter_map(|(leg, is_missing, quality)| {
@@ -60,6 +65,10 @@ impl Cdr {
         let (Some(stream), Some(_)) = (scored.or(self.media.first()), self.leg_to_trunk()) else {
             return [false; 2];
         };
+        // A third party that listens may have muted its phone.
+        if self.leg_from_trunk().is_none() {
+            return [false; 2];
+        }
         let sides = [&stream.a, &stream.b];
         let is_silent = sides.iter().all(|side| side.packets == 0);
         // The counters of the time before a takeover may have been lost with their node.

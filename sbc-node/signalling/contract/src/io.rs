@@ -492,6 +492,8 @@ pub enum Event {
     Watched(Box<WatchReport>),
     /// An agent has dialled a feature code.
     Agent { agent: Address, change: AgentChange },
+    /// A step of a third party, for the audit log. A feature code may be refused before any `call` is found.
+    Supervision { call: Option<CallId>, entry: Box<crate::SupervisionEntry> },
     /// Probes found that a peer of a trunk went up or down.
     Peer {
         trunk: Arc<str>,

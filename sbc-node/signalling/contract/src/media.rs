@@ -12,9 +12,9 @@ use std::time::Duration;
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
     AmrBand, AmrFormat, AudioCodec, Digit, FaxReport, InterfaceId, Interval, Keys, Latch, Local,
-    MediaError, Mos, Play, PlayMode, Processing, Protection, ProvedHosts, Quality, RecordingFault,
-    Remote, Renumbering, Side, SideSpec, SourceCheckpoint, SrtpKeys, StreamKind, Tally,
-    Transcoding,
+    MediaError, Mixing, Mos, Play, PlayMode, Processing, Protection, ProvedHosts, Quality,
+    RecordingFault, Remote, Renumbering, Side, SideSpec, SourceCheckpoint, SrtpKeys, StreamKind,
+    Tally, Transcoding, VoiceId,
 };
 
 #[cfg(test)]

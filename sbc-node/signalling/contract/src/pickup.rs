@@ -45,6 +45,8 @@ pub enum PickupStep {
     Claim(Box<PickupClaim>),
     /// The 2xx for the picker's INVITE. The shard of the call repeats it until its ACK.
     Answer(Bytes),
+    /// The supervisor that has dialled the feature code will be called back.
+    Accepted,
     /// The status for the picker's INVITE; [`PickupStep::GONE`] if the call rings no more.
     Refusal(u16),
 }
@@ -79,6 +81,9 @@ pub enum PickupTarget {
     Dialog(DialogName),
     /// The held call at this key of the picker's own shared line.
     Appearance(u8),
+    /// The oldest established call of the user with this main address. The picker does not take the call, but
+    /// becomes its third party.
+    Supervised(UserId),
 }
 
 /// A call that rings and fits a [`PickupQuery`].

@@ -14,6 +14,8 @@ pub struct CallPolicy {
     pub max_calls: usize,
     /// Requests outside dialogs (MESSAGE, OPTIONS, …) that one shard forwards at a time.
     pub max_relays: usize,
+    /// `None` unless calls may have third parties.
+    pub supervision: Option<Arc<crate::SupervisionPolicy>>,
     /// Subscriptions outside calls (SUBSCRIBE, REFER) that one shard holds; beyond it 503.
     pub max_subscriptions: usize,
     /// The maximum number of subscriptions of one phone's user.
@@ -60,6 +62,7 @@ impl CallPolicy {
 impl Default for CallPolicy {
     fn default() -> Self {
         CallPolicy {
+            supervision: None,
             max_calls: 100_000,
             max_relays: 20_000,
             max_subscriptions: 50_000,

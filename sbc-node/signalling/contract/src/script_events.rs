@@ -50,6 +50,7 @@ impl dyn Script {
             | Event::UserSettings { .. }
             | Event::Watched(_)
             | Event::Agent { .. }
+            | Event::Supervision { .. }
             | Event::Recording(_)
             | Event::Drained => {}
         }

@@ -78,6 +78,8 @@ pub struct CallSummary {
     pub transcodings: Vec<[Option<Transcoding>; 2]>,
     /// The queue or slot in which the caller waits, or that has made this call to an agent.
     pub queue: Option<QueueEntry>,
+    /// Set if this is the call to a third party.
+    pub third_party: Option<crate::ThirdParty>,
 }
 
 impl CallSummary {

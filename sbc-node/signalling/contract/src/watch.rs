@@ -77,4 +77,6 @@ pub enum ComponentCommand {
     WatchDialog(Arc<str>),
     /// Keeps a report for the CDR of the call whose leg has this local tag.
     Bot(Arc<str>, BotReport),
+    /// The request of the bot whose leg has this local tag.
+    ThirdParty(Arc<str>, crate::SupervisionAction),
 }

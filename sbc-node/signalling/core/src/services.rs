@@ -10,5 +10,7 @@ pub(crate) fn all() -> Vec<Box<dyn CallService>> {
         Box::<sbc_prepaid_call::Prepaid>::default(),
         Box::new(sbc_bots_call::Bots),
         Box::<sbc_duration_warning_call::DurationWarning>::default(),
+        #[cfg(feature = "full")]
+        Box::<sbc_supervision_call::ThirdParties>::default(),
     ]
 }

@@ -47,6 +47,7 @@ pub(super) fn encode(
             replaced: claim.screened_as == Some(ScreenedAs::Replaced),
         }),
         PickupStep::Answer(ok) => Step::Answer(Bytes::clone(ok)),
+        PickupStep::Accepted => Step::Accepted(true),
         PickupStep::Refusal(status) => Step::Refusal((*status).into()),
     };
     wire::Pickup { id: message.id.0, from_shard: message.from.shard, to_shard, step: Some(step) }
@@ -82,6 +83,7 @@ pub(super) fn decode(
                 },
             }))
         }
+        Step::Accepted(_) => PickupStep::Accepted,
         Step::Answer(ok) => PickupStep::Answer(ok),
         Step::Refusal(status) => {
             let status = u16::try_from(status).ok().filter(|status| (400..700).contains(status));
@@ -96,6 +98,7 @@ fn query_out(query: &PickupQuery) -> wire::PickupQuery {
     let target = match &query.target {
         PickupTarget::Any => Target::Any(true),
         PickupTarget::User(user) => Target::User(user.to_string()),
+        PickupTarget::Supervised(user) => Target::Supervised(user.to_string()),
         PickupTarget::Dialog(name) => Target::Dialog(name.value()),
         PickupTarget::Appearance(index) => Target::Appearance((*index).into()),
     };
@@ -107,6 +110,7 @@ fn query_in(query: wire::PickupQuery) -> Result<PickupQuery, RecordError> {
     let target = match query.target.ok_or(RecordError::Missing("a target"))? {
         Target::Any(_) => PickupTarget::Any,
         Target::User(user) => PickupTarget::User(UserId::new(user)),
+        Target::Supervised(user) => PickupTarget::Supervised(UserId::new(user)),
         Target::Dialog(value) => PickupTarget::Dialog(dialog_in(&value)?),
         Target::Appearance(index) => {
             PickupTarget::Appearance(index.try_into().map_err(|_| RecordError::Bad("appearance"))?)
@@ -183,6 +187,8 @@ mod tests {
             PickupStep::Search(query(PickupTarget::Appearance(3))),
             PickupStep::Found(found),
             PickupStep::Answer(Bytes::from_static(b"SIP/2.0 200")),
+            PickupStep::Search(query(PickupTarget::Supervised(UserId::new("10@example.com")))),
+            PickupStep::Accepted,
             PickupStep::Refusal(PickupStep::GONE),
         ];
         let steps = unchanged.map(|step| (step.clone(), step));

@@ -7,7 +7,8 @@ use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::net::Transport;
 use sbc_contract::passport::Signature;
 use sbc_contract::{
-    Billing, CaptureContent, CdrIdentity, InheritedPosition, QueueEntry, QueueOutcome,
+    Billing, CaptureContent, CdrIdentity, InheritedPosition, QueueEntry, QueueOutcome, Supervision,
+    SupervisionEntry, SupervisionMode, SupervisionStep, ThirdParty,
 };
 use sbc_proto::record::v1 as wire;
 
@@ -30,6 +31,7 @@ fields! {
         queue,
         vector,
         identity,
+        supervision,
     }
     write(billing) {
         source: address_out(billing.source.map(|(_, address)| address)),
@@ -59,6 +61,24 @@ fields! {
 }
 
 fields! { ChargingVector <=> wire::ChargingVector { icid, orig_ioi, term_ioi, transit_ioi } }
+
+fields! { Supervision <=> wire::Supervision { third_party, entries } }
+
+// A later release may know more modes and steps. The fallbacks let nobody hear more than before.
+fields! {
+    ThirdParty <=> wire::ThirdPartyState { party, coached_tag, needs_rights }
+    write(state) { call: state.call.0, mode: state.mode.as_str().to_owned() }
+    read(stored) {
+        call: CallId(stored.call),
+        mode: SupervisionMode::named(&stored.mode).unwrap_or(SupervisionMode::Listen),
+    }
+}
+
+fields! {
+    SupervisionEntry <=> wire::SupervisionEntry { at_ms, party, by, reason }
+    write(entry) { step: entry.step.as_str().to_owned() }
+    read(stored) { step: SupervisionStep::named(&stored.step).unwrap_or(SupervisionStep::Invited) }
+}
 
 fields! { CdrIdentity <=> wire::CallerIdentity { asserted, verstat, received, sent, rule, action } }
 
@@ -137,4 +157,24 @@ pub(super) fn example_queue() -> Box<QueueEntry> {
         context: vec![("X-Case".into(), "17".into())],
         turned_away: vec![("610@example.com".into(), QueueOutcome::Full)],
     })
+}
+
+#[cfg(test)]
+pub(super) fn example_supervision() -> Box<Supervision> {
+    let party: std::sync::Arc<str> = "200@example.com".into();
+    let third_party = ThirdParty {
+        call: CallId(7),
+        party: party.clone(),
+        mode: SupervisionMode::Whisper,
+        coached_tag: "b1".into(),
+        needs_rights: true,
+    };
+    let entry = SupervisionEntry {
+        at_ms: 1_000,
+        step: SupervisionStep::Refused,
+        party,
+        by: "ann (console)".into(),
+        reason: Some("no right".into()),
+    };
+    Box::new(Supervision { third_party: Some(third_party), entries: vec![entry] })
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use media_dsp::DtmfEvent;
 use sbc_bot_types::{BotProtocol, BotSettings, Parameters, Tracks};
+use sbc_supervision_types::{SupervisionAction, SupervisionMode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -53,6 +54,7 @@ pub(crate) enum BotCommand {
     /// The person of a consultation call takes the caller.
     Accept,
     Keys(String),
+    ThirdParty(SupervisionAction),
 }
 
 #[derive(Debug, Default, Deserialize, PartialEq, Eq)]
@@ -126,6 +128,26 @@ pub(crate) fn messages(settings: &BotSettings, id: u128, tracks: Tracks) -> Box<
         BotProtocol::Twilio => Box::new(twilio::Twilio::new(id, tracks)),
         BotProtocol::Vonage => Box::new(vonage::Vonage { rate_hz: settings.sample_rate_hz }),
     }
+}
+
+/// The events `invite`, `mode` and `dismiss`.
+fn third_party(event: &str, text: &str) -> Result<BotCommand, Mistake> {
+    #[derive(serde::Deserialize)]
+    struct Request {
+        to: Option<String>,
+        mode: Option<String>,
+    }
+    let Request { to, mode } = json(text)?;
+    let mode = mode.map(|it| SupervisionMode::named(&it).ok_or("mode is listen, whisper or join"));
+    let action = match (event, mode.transpose()?) {
+        ("invite", mode) => SupervisionAction::Invite {
+            to: to.ok_or("invite has no to")?.into(),
+            mode: mode.unwrap_or(SupervisionMode::Listen),
+        },
+        ("mode", mode) => SupervisionAction::SetMode(mode.ok_or("mode has no mode")?),
+        (_, _) => SupervisionAction::Dismiss,
+    };
+    Ok(BotCommand::ThirdParty(action))
 }
 
 fn json<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {

@@ -70,6 +70,7 @@ impl Messages for Twilio {
             "mark" => Ok(BotCommand::Mark(envelope.mark.ok_or("mark has no mark.name")?.name)),
             "clear" => Ok(BotCommand::Clear),
             "transfer" => Ok(BotCommand::Transfer(super::json(&text))),
+            event @ ("invite" | "mode" | "dismiss") => super::third_party(event, &text),
             "cancel" => Ok(BotCommand::Cancel),
             "accept" => Ok(BotCommand::Accept),
             "keys" => Ok(BotCommand::Keys(envelope.keys.ok_or("keys has no keys")?)),

@@ -34,6 +34,7 @@ impl Messages for Vonage {
             "notify" => Ok(BotCommand::Mark(action.payload.to_string())),
             "clear" => Ok(BotCommand::Clear),
             "transfer" => Ok(BotCommand::Transfer(super::json(&text))),
+            event @ ("invite" | "mode" | "dismiss") => super::third_party(event, &text),
             "cancel" => Ok(BotCommand::Cancel),
             "accept" => Ok(BotCommand::Accept),
             "keys" => Ok(BotCommand::Keys(action.keys.ok_or("keys has no keys")?)),

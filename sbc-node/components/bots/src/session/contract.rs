@@ -117,6 +117,8 @@ pub enum Output {
     Script(Box<ScriptCommand>),
     /// For the CDR of the call in which the core has this tag.
     Report(String, BotReport),
+    /// A request for the call in which the core has this tag.
+    ThirdParty(String, sbc_supervision_types::SupervisionAction),
     /// Begins the second session of a warm transfer.
     Consultation(Box<ConsultationRequest>),
     /// For the other session of that transfer.

@@ -66,6 +66,10 @@ impl Session {
                     return self.report_transfer(400);
                 }
             },
+            BotCommand::ThirdParty(action) => {
+                let tag = self.dialog.remote_tag.clone();
+                return self.out.push_back(Output::ThirdParty(tag, action));
+            }
             BotCommand::Cancel => {
                 (0..self.playout.drop_transfers()).for_each(|_| self.report_transfer(487));
                 return self.cancel_transfer(now);

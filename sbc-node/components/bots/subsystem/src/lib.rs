@@ -190,6 +190,14 @@ impl Sbc for ToShards {
         }
     }
 
+    fn third_party(&self, path: Path, tag: String, action: sbc_contract::SupervisionAction) {
+        if let Some(shard) = self.shards.handles.get(path.shard) {
+            // With a full queue the request is lost, as it is when the call ends first.
+            let command = Box::new(ComponentCommand::ThirdParty(tag.into(), action));
+            let _ = shard.command(Command::Input(Input::Component(command)));
+        }
+    }
+
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>> {
         Box::pin(async move {
             let (shard, InternalCall { interface, call_id, id, .. }) =

@@ -111,8 +111,12 @@ pub(crate) fn has_payer(invite: OutgoingInvite<'_>) -> bool {
 
 /// Whether an INVITE needs no credit, whoever would pay.
 pub(crate) fn is_free(invite: OutgoingInvite<'_>) -> bool {
-    // A click-to-dial first rings the user's own phones. But the agent of a callback may be an outside number.
-    let rings_own_phones = invite.is_dialled_by_sbc() && !invite.billing().is_offer();
+    // A click-to-dial first rings the user's own phones. But the agent of a callback, or a third party, may be an
+    // outside number.
+    let billing = invite.billing();
+    let may_be_outside =
+        billing.is_offer() || (billing.third_party().is_some() && !invite.callee.trunk().users);
+    let rings_own_phones = invite.is_dialled_by_sbc() && !may_be_outside;
     invite.is_emergency() || rings_own_phones
 }
 

@@ -41,6 +41,9 @@ const ACTIONS: &[&str] = &[
     "record-pause",
     "record-resume",
     "record-stop",
+    "invite",
+    "mode",
+    "dismiss",
 ];
 
 const JSON: &str = "application/json";
@@ -60,6 +63,7 @@ fn of_calls() -> Vec<Endpoint> {
         "timeout-ms": whole(u32::MAX),
         "keys": string(),
         "by": string(),
+        "mode": { "enum": ["listen", "whisper", "join", ""] },
     });
     let start = json!({
         "from": { "type": "string", "description": "The user whose phones ring first." },
@@ -342,6 +346,7 @@ struct Change {
     timeout_ms: u32,
     keys: String,
     by: String,
+    mode: String,
 }
 
 async fn change(
@@ -356,7 +361,8 @@ async fn change(
             false => Err(Status::not_found("there is no such call").into()),
         };
     }
-    let Change { side, to, sound, repeat, count, end_key, timeout_ms, keys, by } = read(&body)?;
+    let Change { side, to, sound, repeat, count, end_key, timeout_ms, keys, by, mode } =
+        read(&body)?;
     let request = pb::ChangeCallRequest {
         id,
         action,
@@ -369,6 +375,7 @@ async fn change(
         timeout_ms,
         keys,
         by,
+        mode,
     };
     calls::gate::change(login, request).await?;
     Ok(StatusCode::ACCEPTED)

@@ -166,6 +166,8 @@ struct LivePage<'a> {
     id: String,
     buttons: Inline,
     may_transfer: bool,
+    may_supervise: bool,
+    has_third_party: bool,
     facts: Facts,
     legs: Table,
     ladder: Ladder,
@@ -199,6 +201,13 @@ fn live_page<'a>(
         "State",
         state(call.shown_state()) + format!(" for {}", words::span(calls::live_ms(&call))),
     );
+    match &call.third_party {
+        Some(it) if it.call == call.id => {
+            facts.add("Third party", format!("{}, {}", it.party, it.mode));
+        }
+        Some(it) => facts.add("Third party of", format!("call {}, {}", it.call, it.mode)),
+        None => {}
+    }
     if let Some(queue) = &call.queue {
         facts.add("Queue", record::queue_link(&queue.name));
         facts.add("Agent", queue.agent.as_str());
@@ -236,6 +245,11 @@ fn live_page<'a>(
         node,
         buttons,
         may_transfer: is_up && context.may(Role::Operate),
+        may_supervise: is_up
+            && context.may(Role::Operate)
+            && context.ask.person.rights.recordings
+            && call.third_party.as_ref().is_none_or(|it| it.call == call.id),
+        has_third_party: call.third_party.is_some(),
         facts,
         legs,
         ladder: Ladder::new(events, trunk_at),

@@ -60,6 +60,7 @@ pub(crate) struct Change {
     action: String,
     side: String,
     to: String,
+    mode: String,
 }
 
 pub(crate) async fn change(context: SharedContext, Form(change): Form<Change>) -> Response {
@@ -67,7 +68,7 @@ pub(crate) async fn change(context: SharedContext, Form(change): Form<Change>) -
 }
 
 async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
-    let Change { node, id, action, side, to, .. } = change;
+    let Change { node, id, action, side, to, mode, .. } = change;
     if action == "hangup" {
         let request = pb::HangupRequest { id: id.clone() };
         let reply = ask.change(node, rpc!(CallsClient.hangup(request))).await?;
@@ -83,6 +84,9 @@ async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
         Some(CallAction::Hold) => "The call is being put on hold.".to_owned(),
         Some(CallAction::Resume) => "The call is being resumed.".to_owned(),
         Some(CallAction::Transfer) => format!("The {side} is being transferred to {to}."),
+        Some(CallAction::Invite) => format!("{to} is being called."),
+        Some(CallAction::Mode) => format!("The mode of the third party is {mode} now."),
+        Some(CallAction::Dismiss) => "The third party is being hung up.".to_owned(),
         _ => return Err(format!("There is no action {action:?} for a call.")),
     };
     let request = pb::ChangeCallRequest {
@@ -90,6 +94,7 @@ async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
         action: action.clone(),
         side: side.clone(),
         to: to.trim().to_owned(),
+        mode: mode.clone(),
         ..Default::default()
     };
     ask.change(node, rpc!(CallsClient.change(request))).await?;

@@ -152,7 +152,8 @@ fn agents(context: &RequestContext, all: &[pb::AgentInfo], only: &str) -> Table 
             state = state.detail(format!("logged out of {}", agent.logged_out_of.join(", ")));
         }
         table.row([
-            text(&agent.name),
+            // The page of a live call has the form for a third party.
+            link(address::search(&[("q", &agent.name)]), &agent.name),
             state,
             text(agent.queues.join(", ")),
             text(last.unwrap_or_default()),

@@ -13,7 +13,7 @@ use crate::charging_vector::ChargingVector;
 use crate::contract::{
     AttemptCause, Billing, CaptureContent, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep,
     ContextHeader, EndCause, EndedBy, QueueEntry, QueueOutcome, Refused, ReplicatedCall,
-    ReplicatedSetup, TAKEOVERS_MAX, Written,
+    ReplicatedSetup, Supervision, SupervisionEntry, TAKEOVERS_MAX, ThirdParty, Written,
 };
 use crate::media::Side;
 use crate::passport::Signature;
@@ -188,6 +188,17 @@ impl Facts {
 
     pub(crate) fn capture_changed(&mut self, content: Option<CaptureContent>) {
         self.billing.capture = content;
+    }
+
+    pub(crate) fn third_party_changed(&mut self, third_party: ThirdParty) {
+        self.billing.supervision.get_or_insert_default().third_party = Some(third_party);
+    }
+
+    pub(crate) fn third_party_stepped(&mut self, entry: SupervisionEntry) {
+        let entries = &mut self.billing.supervision.get_or_insert_default().entries;
+        if entries.len() < Supervision::ENTRIES_MAX {
+            entries.push(entry);
+        }
     }
 
     pub(crate) fn signature_sent(&mut self, signature: Signature) {

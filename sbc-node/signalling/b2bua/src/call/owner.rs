@@ -42,6 +42,8 @@ pub enum Initiation {
     QueueFallback,
     /// A queue calls back a caller that has asked for it.
     Callback,
+    /// The SBC calls the third party of a call.
+    ThirdParty,
     /// The REFER of a phone, which the SBC carries out.
     Transfer,
     /// An application transfers a call in the name of a phone.
@@ -65,8 +67,8 @@ impl Initiation {
     pub(crate) fn is_transfer(self) -> bool {
         use Initiation::*;
         match self {
-            ClickToDial | Connect | Offer | QueueFallback | Callback | Transfer | TrunkTransfer
-            | BotTransfer | TransferByApi | PassedTransfer => true,
+            ClickToDial | Connect | ThirdParty | Offer | QueueFallback | Callback | Transfer
+            | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer => true,
             Dial | TrunkCall | Pickup | Forward | ForwardingCode | PhoneRedirect
             | ServerRedirect | Reroute | NumberFallback | Member | GroupFallback | Text
             | Receipt | Request => false,
@@ -78,9 +80,9 @@ impl Initiation {
     pub(crate) fn needs_login(self) -> bool {
         use Initiation::*;
         match self {
-            Dial | TrunkCall | Pickup | ClickToDial | Connect | ForwardingCode | PhoneRedirect
-            | Transfer | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer | Text
-            | Request => true,
+            Dial | TrunkCall | Pickup | ClickToDial | Connect | ThirdParty | ForwardingCode
+            | PhoneRedirect | Transfer | TrunkTransfer | BotTransfer | TransferByApi
+            | PassedTransfer | Text | Request => true,
             Forward | ServerRedirect | Reroute | NumberFallback | Member | GroupFallback
             | Offer | QueueFallback | Callback | Receipt => false,
         }

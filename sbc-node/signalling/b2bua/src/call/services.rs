@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::leg::slot;
 use crate::contract::DtmfDigits;
-use crate::media::{Digit, Play, Side};
+use crate::media::{Digit, Mixing, Play, Side};
 use crate::sip::Message;
 use crate::timer::TimerKey;
 
@@ -34,6 +34,8 @@ pub(crate) struct SideServices {
     /// An announcement, ringback tone, or an application's prompt. Music on hold follows from the
     /// SDP instead.
     pub(crate) play: Option<Play>,
+    /// The voices that the side exchanges with other calls. A service sets them again after a takeover.
+    pub(crate) mixing: Option<Mixing>,
     /// An application gets an event for each DTMF digit.
     pub(crate) listens: bool,
     pub(crate) gather: Option<Gathering>,

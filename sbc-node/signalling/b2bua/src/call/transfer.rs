@@ -145,6 +145,8 @@ pub(crate) struct Referred {
 /// A request from one call of a transfer to the other.
 #[derive(Debug)]
 pub enum Step {
+    /// A service asks for an event of this call, because another call has changed.
+    Revisit(crate::call_id::CallId),
     Begin(Box<Begin>),
     /// The consultation call on this shard shall give up the target's leg.
     Claim(u32, Box<Claim>),
@@ -202,7 +204,8 @@ impl Step {
                 [Some(by), Some(call)]
             }
             // A running call has made these steps, and any other call gets a message of its own.
-            Step::Begin(_)
+            Step::Revisit(_)
+            | Step::Begin(_)
             | Step::Claim(..)
             | Step::Withdraw(_)
             | Step::Abandoned { call: Taker::Referring(_) } => [None, None],

@@ -5,7 +5,7 @@ use super::CallTable;
 use super::call::Call;
 use crate::call::Initiation;
 use crate::call_id::CallId;
-use crate::contract::{Control, Obstacle};
+use crate::contract::{Control, Obstacle, SupervisionRefusal};
 use crate::env::Cx;
 use crate::media::Side;
 use crate::view::CallViews;
@@ -21,6 +21,10 @@ impl CallTable {
         if cx.env.node.gate.is_paused(key) {
             let lacks_majority = cx.env.node.lacks_majority();
             return Err(if lacks_majority { Obstacle::NoMajority } else { Obstacle::Busy });
+        }
+        if let Control::ThirdParty(_) = control {
+            let disabled = Err(SupervisionRefusal::Disabled.into());
+            return self.control_by_service(cx, key, control).unwrap_or(disabled);
         }
         self.with(cx, key, |call, cx| call.control(cx, control)).ok_or(Obstacle::Unknown)?
     }
@@ -50,6 +54,7 @@ impl Call {
                 self.process_media(cx);
                 self.with_services(|services, call| services.prompt(cx, call, *side, prompt))
             }
+            Control::ThirdParty(_) => Err(SupervisionRefusal::Disabled.into()),
             Control::Capture(content) => self.control_capture(cx, *content),
             Control::Record { action, by } => {
                 self.with_recording(|recording, call| recording.control(cx, call, *action, by))

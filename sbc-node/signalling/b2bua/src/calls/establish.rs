@@ -53,8 +53,9 @@ impl Call {
             self.facts.write_committed();
         }
         let Phase::Setup(setup) = &mut self.phase else {
-            // A transferred call is answered before its first write.
-            if replicated && self.facts.billing().transfer_of.is_some() {
+            // A transferred call, or one from the waiting room, is answered before its first write.
+            let is_from_room = self.a.trunk.config.is_waiting_room();
+            if replicated && (self.facts.billing().transfer_of.is_some() || is_from_room) {
                 self.facts.answer_released(true);
             }
             return;

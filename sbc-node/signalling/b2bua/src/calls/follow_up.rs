@@ -52,6 +52,11 @@ impl CallTable {
             }
             cx.env.stats.calls = self.slots.len() as u64;
         }
+        self.take_steps(cx);
+    }
+
+    /// Carries out what calls and services have left for other calls.
+    pub fn take_steps(&mut self, cx: &mut Cx<'_>) {
         while let Some(step) = cx.env.transfers.pop_front() {
             self.transfer(cx, step);
         }

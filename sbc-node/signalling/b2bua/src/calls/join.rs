@@ -251,6 +251,7 @@ impl Call {
             takeovers: Vec::new(),
             silent_since_ms: None,
             capture: None,
+            supervision: None,
             ..billing
         };
         (self.facts.dialled().into(), billing)

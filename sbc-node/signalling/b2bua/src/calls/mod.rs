@@ -25,6 +25,7 @@ mod pickup;
 mod queue_entry;
 mod reports;
 mod roaming;
+mod room_call;
 mod service_context;
 mod services;
 mod silence;

@@ -70,7 +70,11 @@ pub(super) fn duration_limit(cx: &Cx<'_>, facts: &Facts, [a, b]: [&Leg; 2]) -> O
     };
     let legs = [(a, carried(a).map(Duration::from_millis)), (b, payer_of_b)];
     let limit = legs.into_iter().filter_map(left_for).min()?;
-    let is_emergency = calls_emergency(cx, facts, a)
-        || [a, b].into_iter().filter_map(Leg::outbound).any(|outbound| outbound.is_emergency);
-    (!is_emergency).then_some(limit)
+    (!is_emergency(cx, facts, [a, b])).then_some(limit)
+}
+
+/// Whether an emergency service is in the call, also after transfers.
+pub(super) fn is_emergency(cx: &Cx<'_>, facts: &Facts, [a, b]: [&Leg; 2]) -> bool {
+    calls_emergency(cx, facts, a)
+        || [a, b].into_iter().filter_map(Leg::outbound).any(|outbound| outbound.is_emergency)
 }

@@ -22,8 +22,9 @@ use crate::call::{
     ConnectedIdentity, Leg, Negotiation, PeerPath, Phase, PickerAnswer, Step, Taker,
 };
 use crate::contract::{
-    AgentAssignment, EndCause, EndedBy, LegHistory, PickupClaim, PickupMessage, PickupStep,
-    PickupTarget, ResolveId, ShardAddress,
+    AgentAssignment, Control, EndCause, EndedBy, LegHistory, Obstacle, PickupClaim, PickupMessage,
+    PickupStep, PickupTarget, Requester, ResolveId, ShardAddress, SupervisionAction,
+    SupervisionMode, SupervisionRefusal, SupervisionRequest,
 };
 use crate::env::{Cx, GroupState};
 use crate::inbound::permission;
@@ -62,6 +63,11 @@ impl CallTable {
                 }
             }
             PickupStep::Answer(ok) => pickup::answered(cx, id, ok),
+            PickupStep::Accepted => {
+                if let Some(new) = pickup::accepted(cx, id) {
+                    self.begin(cx, new);
+                }
+            }
             PickupStep::Refusal(status) => {
                 if let Some(new) = pickup::refused(cx, self, id, status) {
                     self.begin(cx, new);
@@ -79,6 +85,11 @@ impl CallTable {
     ) -> Result<(), u16> {
         if self.key_of(claim.call).is_some_and(|call| cx.env.node.gate.is_paused(call)) {
             return Err(503);
+        }
+        if let PickupTarget::Supervised(user) = &claim.query.target {
+            self.call_supervisor(cx, claim, user)?;
+            cx.send_pickup(reply_to.0, reply_to.1, PickupStep::Accepted);
+            return Ok(());
         }
         if claim.query.is_for_held_call() {
             return self.claim_held(cx, reply_to, claim);
@@ -99,6 +110,33 @@ impl CallTable {
             self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
         }
         result
+    }
+
+    /// Calls the picker back as the third party of a user's call.
+    fn call_supervisor(
+        &mut self,
+        cx: &mut Cx<'_>,
+        claim: &PickupClaim,
+        of: &UserId,
+    ) -> Result<(), u16> {
+        let user = claim.query.picker.clone();
+        let request = SupervisionRequest {
+            action: SupervisionAction::Invite {
+                to: user.aor().into(),
+                mode: SupervisionMode::Listen,
+            },
+            by: Requester::Supervisor { user, of: of.clone() },
+            side: None,
+        };
+        let result = self.control(cx, claim.call, &Control::ThirdParty(Box::new(request)));
+        result.map_err(|obstacle| match obstacle {
+            Obstacle::Unknown | Obstacle::NotUp => PickupStep::GONE,
+            Obstacle::ThirdParty(SupervisionRefusal::Occupied) => 486,
+            Obstacle::ThirdParty(SupervisionRefusal::Full) | Obstacle::NoMajority => 503,
+            Obstacle::Busy => 480,
+            Obstacle::Unanchored | Obstacle::Unreadable => 488,
+            _ => 403,
+        })
     }
 
     /// Transfers a held call to another phone of its shared line. The phone that holds it gets a BYE.

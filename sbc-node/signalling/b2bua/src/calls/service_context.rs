@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::outbound;
 use crate::accounts::Accounts;
-use crate::call::{Attempt, CallKey, DialogRef, FORK_OVER, Setup};
+use crate::call::{Attempt, CallKey, DialogRef, FORK_OVER, Setup, Step};
+use crate::call_id::CallId;
 use crate::contract::{Config, Event, WallClock, WatchReport};
 use crate::env::Cx;
 use crate::inbound::permission::first_trunk;
@@ -42,6 +44,15 @@ impl ServiceContext for Cx<'_> {
 
     fn raise(&mut self, event: Event) {
         self.event(event);
+    }
+
+    fn revisit(&mut self, call: CallId) {
+        self.env.transfers.push_back(Step::Revisit(call));
+    }
+
+    fn is_emergency(&self, call: ServedCall<'_>) -> bool {
+        let call = call.0;
+        call.callee().is_some_and(|b| outbound::is_emergency(self, call.facts, [call.a, b]))
     }
 
     fn lacks_majority(&self) -> bool {

@@ -4,14 +4,15 @@ use super::CallTable;
 use super::call::Call;
 use crate::call::{CallKey, Member, Step, Taker, TargetKind};
 use crate::call_id::CallId;
-use crate::contract::{CdrBot, ComponentCommand, EndedBy, Obstacle};
-use crate::env::{Cx, ServiceId, new_call_id};
+use crate::contract::{CdrBot, ComponentCommand, Control, EndedBy, Obstacle};
+use crate::env::{Cx, Deferred, ServiceId, new_call_id};
 use crate::media::Side;
 use crate::served;
-use crate::service::{self, Command, Dial, RingTarget, ServedCall, ShardCommand};
+use crate::service::{self, Command, Controlled, Dial, RingTarget, ServedCall, ShardCommand};
 use crate::setup::answered::ELSEWHERE;
 use crate::setup::callback::AgentCall;
 use crate::user_id::UserId;
+use crate::view::CallViews;
 
 impl CallTable {
     /// Passes the command of a component to its service, and carries out the result.
@@ -22,14 +23,58 @@ impl CallTable {
         }
         let find = |id: CallId| self.find(id).map(ServedCall);
         let taken = service::find_mut(cx, |service, cx| service.take_command(cx, &find, &command));
-        let Some((by, commands)) = taken else { return };
+        if let Some((by, commands)) = taken {
+            // A component learns the outcome from the reports about its calls.
+            _ = self.carry_out_all(cx, by, commands, Some(&command));
+        }
+    }
+
+    /// Passes an application's command to its service. `None` if this build has no such service.
+    pub(super) fn control_by_service(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: CallKey,
+        control: &Control,
+    ) -> Option<Result<(), Obstacle>> {
+        let call = ServedCall(self.get(key)?);
+        let (by, Controlled { result, commands }) =
+            service::find_mut(cx, |service, cx| service.control(cx, call, control))?;
+        let carried_out = self.carry_out_all(cx, by, commands, None);
+        Some(result.and(carried_out))
+    }
+
+    /// Gives a call an event in which nothing happens, so that the services catch up with it.
+    pub(super) fn revisit(&mut self, cx: &mut Cx<'_>, id: CallId) {
+        let Some(key) = self.key_of(id) else { return };
+        if cx.env.node.gate.is_paused(key) {
+            return cx.env.node.gate.defer(Deferred::Transfer(Step::Revisit(id)));
+        }
+        self.with(cx, key, |_, _| {});
+    }
+
+    /// Carries out the commands of a service, and then the events that it has asked for. `cause` is the command of
+    /// its component, if they answer one.
+    fn carry_out_all(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: ServiceId,
+        commands: Vec<ShardCommand>,
+        cause: Option<&ComponentCommand>,
+    ) -> Result<(), Obstacle> {
+        let mut result = Ok(());
         for shard_command in commands {
             match shard_command {
                 ShardCommand::Call(key, commands) => {
                     self.with(cx, key, |call, cx| call.obey_service(cx, by, commands));
                 }
                 ShardCommand::WithdrawTransfer(key) => self.withdraw_offer(cx, key),
-                ShardCommand::Dial(dial) => self.dial_for_service(cx, by, *dial, &command),
+                ShardCommand::Dial(dial) => match cause {
+                    Some(command) => self.dial_for_service(cx, by, *dial, command),
+                    None => cx.bug("only a component's command can dial two parties"),
+                },
+                ShardCommand::CallFromRoom(beside, order) => {
+                    result = self.call_from_room(cx, beside, *order);
+                }
                 ShardCommand::WithdrawDial(key) => self.withdraw_own_call(cx, key),
                 ShardCommand::SetBotRecord(key, bot) => self.set_bot_record(key, *bot),
                 ShardCommand::RefreshKeys(keys) => {
@@ -37,6 +82,8 @@ impl CallTable {
                 }
             }
         }
+        self.take_steps(cx);
+        result
     }
 
     /// Calls the first party of a [`Dial`]. `calls/transfer.rs` goes on when it answers.
@@ -100,8 +147,9 @@ impl Call {
 
     /// Carries out the commands of a service, and gives the relay the sounds among them.
     pub(super) fn obey_service(&mut self, cx: &mut Cx<'_>, by: ServiceId, commands: Vec<Command>) {
-        let changes_audio =
-            commands.iter().any(|it| matches!(it, Command::Play(..) | Command::Listen(_)));
+        let changes_audio = commands
+            .iter()
+            .any(|it| matches!(it, Command::Play(..) | Command::Listen(_) | Command::Mix(..)));
         // `transfer_begun` tells the service if the transfer cannot begin.
         _ = commands.into_iter().try_for_each(|command| self.carry_out(cx, by, command));
         if changes_audio {
@@ -141,6 +189,15 @@ impl Call {
         match command {
             Command::Play(side, play) => self.media.playback_began(side, play),
             Command::Listen(side) => self.media.listening_began(side),
+            Command::Mix(side, mixing) => self.media.mixing_changed(side, mixing),
+            Command::SetThirdParty(third_party) => {
+                self.facts.third_party_changed(*third_party);
+                self.replica.outdate();
+            }
+            Command::LogThirdParty(entry) => {
+                self.facts.third_party_stepped(*entry);
+                self.replica.outdate();
+            }
             Command::HangUp { by, reason } => self.end(cx, by, None, reason),
             Command::TransferWaiting { to, target } => {
                 let target = target.map_or(TargetKind::Dialled, member_of);

@@ -226,6 +226,11 @@ impl Call {
     ) {
         self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
         self.bridge().begin_joining(cx, by, offers);
+        self.write_first_record(cx);
+    }
+
+    /// Writes a call that was answered without a caller that waits for its 2xx.
+    fn write_first_record(&mut self, cx: &mut Cx<'_>) {
         let Some(wait) = commit::patient_wait(&self.bridge(), cx) else {
             return cx.report_answered(self.view());
         };
@@ -242,6 +247,7 @@ impl CallTable {
             return cx.env.node.gate.defer(Deferred::Transfer(step));
         }
         match step {
+            Step::Revisit(id) => self.revisit(cx, id),
             Step::Begin(begin) => self.call_target(cx, *begin),
             Step::Claim(shard, claim) => self.claim_target(cx, shard, claim),
             Step::Withdraw(caller) => self.withdraw(cx, caller),
@@ -339,6 +345,10 @@ impl CallTable {
         self.with(cx, key, |call, cx| {
             let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
+            // A call from the waiting room has no second party.
+            if call.a.trunk.config.is_waiting_room() {
+                return call.write_first_record(cx);
+            }
             let begun = to.is_some_and(|to| match call.continue_dial(cx) {
                 Some(is_calling) => is_calling,
                 None => call.bridge().connect_to(cx, Initiation::ClickToDial, Side::B, &to).is_ok(),

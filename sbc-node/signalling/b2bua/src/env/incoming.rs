@@ -110,7 +110,7 @@ impl Refuse {
         }
     }
 
-    pub(crate) fn with(status: u16, reason: &str, name: HeaderName, value: String) -> Self {
+    pub fn with(status: u16, reason: &str, name: HeaderName, value: String) -> Self {
         Refuse { headers: vec![(name, value)], ..Refuse::new(status, reason) }
     }
 }

@@ -70,7 +70,7 @@ use crate::ids::{Branch, HintKey, Ids};
 use crate::media::{Anchor, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId, Listener, Target, Transport};
 use crate::presence::{FRAGMENTS_TIMEOUT, WatcherRoute};
-use crate::routing::{Routing, Trunk};
+use crate::routing::{Compression, Routing, Trunk};
 use crate::rules::{self, RuleDirection};
 use crate::script::Script;
 use crate::sip::{HeaderName, Limits, Lines, Message, Method, parse};
@@ -196,6 +196,8 @@ pub struct Env {
     /// The services of calls; `None` while one of their hooks runs. Only `service/list.rs` knows the type, because
     /// the hooks take types that are built on this one.
     pub services: Option<Box<dyn Any + Send>>,
+    /// Compresses the body of a message; `None` in a build without that part.
+    pub compress_body: Option<fn(&Bytes, Compression) -> Option<Bytes>>,
     pub stats: Stats,
     pub bugs: Bugs,
     /// For tests: the kinds of request that have come to the gate. `None` collects nothing.
@@ -413,9 +415,19 @@ impl Cx<'_> {
         self.env.txn.transmit(dest, data);
     }
 
-    /// Applies the receiver's rules to a message that is about to leave. Returns the status of a
+    /// Gives a message that is about to leave the form that its receiver's trunk asks for. Returns the status of a
     /// response that was changed.
     fn finish(&mut self, whom: Recipient<'_>, data: &mut Bytes) -> Option<u16> {
+        let status = self.apply_outbound_rules(whom, data);
+        if let Some(coding) = whom.trunk.and_then(|trunk| trunk.config.compression)
+            && let Some(compressed) = self.env.compress_body.and_then(|it| it(data, coding))
+        {
+            *data = compressed;
+        }
+        status
+    }
+
+    fn apply_outbound_rules(&mut self, whom: Recipient<'_>, data: &mut Bytes) -> Option<u16> {
         if let Some(positions) = whom.swapped_lines
             && let Ok(message) = parse(data.clone(), &Limits::NONE)
             && let Some(swapped) = swap_in_message(&message, positions)

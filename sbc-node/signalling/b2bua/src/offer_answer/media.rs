@@ -8,7 +8,7 @@ use crate::call::{
     StreamState, Taps,
 };
 use crate::contract::RecordingState;
-use crate::media::{MediaId, Play, Side};
+use crate::media::{MediaId, Mixing, Play, Side};
 use crate::routing::TrunkConfig;
 
 /// The media session of a call.
@@ -155,6 +155,10 @@ impl Media {
             self.services_expected();
         }
         self.services.get_or_insert_default().of_mut(side).play = Some(play);
+    }
+
+    pub(crate) fn mixing_changed(&mut self, side: Side, mixing: Option<Mixing>) {
+        self.services.get_or_insert_default().of_mut(side).mixing = mixing;
     }
 
     pub(crate) fn listening_began(&mut self, side: Side) {

@@ -283,6 +283,7 @@ impl Media {
                 || self.has_one_dialog
                 || processing::reads_audio(p.writer, p.reader)
                 || processing::may_play_warning(p.writer, p.reader)
+                || cx.env.config.calls.supervision.is_some()
                 || p.writer.sdp.is_stand_in(),
             reader: p.reader,
             writer_sdp: &writer_sdp,

@@ -7,7 +7,7 @@ use media_types::{DtmfUse, OwnRtcp};
 use super::encryption::LegSdp;
 use super::fax;
 use super::media::Media;
-use super::settings::{AudioServices, SideRequests, relay_settings};
+use super::settings::{AudioServices, SideRequests, has_known_audio, relay_settings};
 use crate::call::{Facts, Leg, Phase, SettingsBasis};
 use crate::env::Cx;
 use crate::media::{Play, PlayMode, Processing, Side, Transcoding};
@@ -21,6 +21,11 @@ impl Media {
             (!processing.formats.is_empty()).then_some((stream, (index, processing)))
         });
         readable.min_by_key(|(stream, _)| stream.inactive_peers()).map(|(_, audio)| audio)
+    }
+
+    /// Whether the relay could mix the audio between two legs. Unlike [`Media::audio`], this needs no services.
+    pub(crate) fn has_known_audio(&self, legs: [&Leg; 2]) -> bool {
+        has_known_audio(&legs.map(|leg| LegSdp::of(leg.sdp.in_force())), self.streams.len())
     }
 
     /// The transcoding of the codec in use from sides A and B of each stream.
@@ -151,7 +156,8 @@ fn side_requests<'c>(
         play = play.or_else(|| hold_music.clone());
     }
     let takes_rtcp = !media.direct.is_on && !leg.sdp.is_stand_in();
-    SideRequests { policy: Some(policy), dtmf_use, play, hold_music, takes_rtcp }
+    let mixing = services.and_then(|services| services.mixing.clone());
+    SideRequests { policy: Some(policy), dtmf_use, play, mixing, hold_music, takes_rtcp }
 }
 
 /// Whether the relay may have to read the audio between two legs. The SBC then terminates

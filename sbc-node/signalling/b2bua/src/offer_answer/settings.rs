@@ -10,7 +10,7 @@ use super::encryption::{self, LegSdp};
 use super::protections::protections;
 use super::{bit_rates, fax, formats};
 use crate::call::Taps;
-use crate::media::{AudioCodec, Play, StreamKind, StreamSettings};
+use crate::media::{AudioCodec, Mixing, Play, StreamKind, StreamSettings};
 use crate::routing::{AudioPolicy, DtmfMode};
 use crate::sdp::Direction;
 
@@ -33,6 +33,7 @@ pub(super) struct SideRequests<'c> {
     pub(super) policy: Option<&'c AudioPolicy>,
     pub(super) dtmf_use: DtmfUse,
     pub(super) play: Option<Play>,
+    pub(super) mixing: Option<Mixing>,
     /// Plays while the side is on hold and nothing else plays.
     pub(super) hold_music: Option<Play>,
     /// The peer exchanges its media with this session of the relay.
@@ -63,6 +64,9 @@ pub(crate) fn relay_settings(
         if served == Some(index) {
             add_dtmf(services, events_differ, sides);
             add_playback(services, legs, index, sides);
+            for (side, side_requests) in sides.iter_mut().zip(&services.sides) {
+                side.mixing = side_requests.mixing.clone().map(Box::new);
+            }
         }
         if events_differ && !settings.rewrites_all_events() {
             rewrite_events(&mut settings.processings);
@@ -101,6 +105,17 @@ fn served_stream(legs: &[LegSdp<'_>; 2], audio: &[[Processing; 2]]) -> Option<us
     readable.map(|(index, _)| index).min_by_key(|index| {
         legs.iter().filter(|leg| leg.their_direction(*index) == Some(Direction::Inactive)).count()
     })
+}
+
+/// Whether the relay can decode and encode the audio of both legs in one of the first `streams` streams.
+pub(super) fn has_known_audio(legs: &[LegSdp<'_>; 2], streams: usize) -> bool {
+    let is_known = |side: &Processing| !side.formats.is_empty() && side.t38.is_none();
+    (0..streams).any(|index| audio(legs, index).iter().all(is_known))
+}
+
+/// Whether the relay makes a side's packets from several voices.
+fn is_mixed(side: &Processing) -> bool {
+    side.mixing.as_ref().is_some_and(|mixing| !mixing.hears.is_empty())
 }
 
 /// Whether a stream is audio, is not declined, and is not encrypted from end to end.
@@ -205,7 +220,7 @@ fn add_rtcp(
         }
         if side_requests.policy.is_some_and(|policy| policy.needs_rtcp) {
             side.rtcp = OwnRtcp::Always;
-        } else if is_held || side.play.is_some() || side.keepalive.is_some() {
+        } else if is_held || side.play.is_some() || side.keepalive.is_some() || is_mixed(side) {
             side.rtcp = OwnRtcp::InUserspace;
         } else if is_converted {
             side.rtcp = OwnRtcp::WithAudio;

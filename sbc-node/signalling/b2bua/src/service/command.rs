@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use crate::call::CallKey;
 use crate::consult::ServiceQuery;
-use crate::contract::{AttemptCause, CdrBot, EndedBy, QueueEntry, QueueOutcome};
-use crate::media::{Play, Side};
+use crate::contract::{
+    AttemptCause, CdrBot, EndedBy, Obstacle, QueueEntry, QueueOutcome, SupervisionEntry, ThirdParty,
+};
+use crate::media::{Mixing, Play, Side};
 use crate::presence::PresenceReply;
 use crate::user_id::UserId;
 
@@ -17,6 +19,12 @@ pub enum Command {
     Play(Side, Play),
     /// Makes the relay report the DTMF digits of a side to [`digit`](super::CallService::digit).
     Listen(Side),
+    /// Sets the voices that a side exchanges with other calls of this node.
+    Mix(Side, Option<Mixing>),
+    /// Replaces the state in the record of a [`RoomCall`].
+    SetThirdParty(Box<ThirdParty>),
+    /// Adds a step of a third party to the CDR.
+    LogThirdParty(Box<SupervisionEntry>),
     /// Ends the call. `reason` is the value of the Reason header in the BYE or CANCEL.
     HangUp { by: EndedBy, reason: Option<&'static str> },
     /// Transfers a caller that waits. The queue or park slot on side B is the transferor, and pays.
@@ -70,6 +78,8 @@ pub enum ShardCommand {
     Dial(Box<Dial>),
     /// Ends a call that [`ShardCommand::Dial`] has begun. A phone that still rings lists no missed call.
     WithdrawDial(CallKey),
+    /// Begins a call that stays with this one: on its shard, and in a takeover.
+    CallFromRoom(CallKey, Box<RoomCall>),
     /// Keeps a bot's report for the CDR. This is no event of the call, so it causes no write of its record.
     SetBotRecord(CallKey, Box<CdrBot>),
     /// Updates the BLF state of these addresses; see [`is_blf_on`](super::CallService::is_blf_on).
@@ -86,6 +96,39 @@ pub struct Dial {
     /// The value of From in the INVITE to the first party.
     pub from: String,
     pub target: RingTarget,
+}
+
+/// A call from the waiting room to one party, which hears what the service [mixes](Command::Mix) or plays.
+#[derive(Debug)]
+pub struct RoomCall {
+    /// An address of record or a number. Its forwarding does not apply.
+    pub to: Arc<str>,
+    /// The side of the other call whose party is shown as the caller.
+    pub side: Side,
+    /// The display name of that caller.
+    pub label: &'static str,
+    pub owner: RoomCallOwner,
+    pub ring: Duration,
+    /// The time until the INVITE is sent.
+    pub delay: Duration,
+    pub third_party: ThirdParty,
+}
+
+/// The party whose routes and limits apply to a [`RoomCall`], and which pays for it.
+#[derive(Clone, Copy, Debug)]
+pub enum RoomCallOwner {
+    /// The user that is called.
+    Callee,
+    /// The party on [`RoomCall::side`], as if it transferred its call.
+    Side,
+}
+
+/// The answer of a service to an application's command.
+#[derive(Debug)]
+pub struct Controlled {
+    pub result: Result<(), Obstacle>,
+    /// They are carried out after a refusal too.
+    pub commands: Vec<ShardCommand>,
 }
 
 /// The status and the reason phrase with which a service rejects a request.

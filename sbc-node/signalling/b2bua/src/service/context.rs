@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::view::{IncomingInvite, ServedCall};
 use crate::accounts::Accounts;
 use crate::call::CallKey;
+use crate::call_id::CallId;
 use crate::contract::{Config, Event, WallClock, WatchReport};
 use crate::media::Side;
 use crate::presence::Presence;
@@ -25,6 +26,11 @@ pub trait ServiceContext {
     /// Sends a report to the service's component.
     fn report(&mut self, report: WatchReport);
     fn raise(&mut self, event: Event);
+    /// Runs [`after_event`](super::CallService::after_event) for another call of this shard, once the current input
+    /// is handled. Nothing happens if the shard has no such call.
+    fn revisit(&mut self, call: CallId);
+    /// Whether an emergency service is a party of the call.
+    fn is_emergency(&self, call: ServedCall<'_>) -> bool;
 
     /// Whether no majority of the cluster confirms this node, so that it cannot write rows.
     fn lacks_majority(&self) -> bool;

@@ -1,7 +1,8 @@
 //! The trait of a service: the points at which the B2BUA informs or asks it.
 
 use super::command::{
-    Command, Confirmation, Consultation, Destination, Rejection, ShardCommand, SubscriptionStep,
+    Command, Confirmation, Consultation, Controlled, Destination, Rejection, ShardCommand,
+    SubscriptionStep,
 };
 use super::context::ServiceContext;
 use super::view::{CallToService, IncomingInvite, OutgoingInvite, ServedCall, ServedLeg};
@@ -9,7 +10,8 @@ use crate::call::CallKey;
 use crate::call_id::CallId;
 use crate::consult::{Reply, ServiceQuery};
 use crate::contract::{
-    AttemptCause, ComponentCommand, Config, EndCause, Obstacle, PickupQuery, ReplicatedCall,
+    AttemptCause, ComponentCommand, Config, Control, EndCause, Obstacle, PickupQuery,
+    ReplicatedCall,
 };
 use crate::media::{Digit, Side};
 use crate::presence::{Ask, PresenceReply};
@@ -43,6 +45,17 @@ pub trait CallService: Send {
         find: FindCall<'_, '_>,
         command: &ComponentCommand,
     ) -> Option<Vec<ShardCommand>> {
+        None
+    }
+
+    /// Takes an application's command for an established call, if the B2BUA does not carry it out itself. `None`
+    /// if it is for another service.
+    fn control(
+        &mut self,
+        cx: &mut dyn ServiceContext,
+        call: ServedCall<'_>,
+        control: &Control,
+    ) -> Option<Controlled> {
         None
     }
 

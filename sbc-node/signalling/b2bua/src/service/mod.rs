@@ -28,8 +28,8 @@ mod list;
 mod view;
 
 pub use command::{
-    Command, Confirmation, Consultation, Destination, Dial, Rejection, RingTarget, ShardCommand,
-    SubscriptionStep,
+    Command, Confirmation, Consultation, Controlled, Destination, Dial, Rejection, RingTarget,
+    RoomCall, RoomCallOwner, ShardCommand, SubscriptionStep,
 };
 pub use context::ServiceContext;
 pub use hooks::{AdoptedRecord, CallService, FindCall};

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use crate::call::{CallKey, Diverted, Facts, Leg, Setup};
 use crate::call_id::CallId;
-use crate::contract::{Billing, EndCause, EndedBy, LegHistory, Replaced};
+use crate::contract::{Billing, EndCause, EndedBy, LegHistory, Obstacle, RecordingState, Replaced};
 use crate::dialog::Dialog;
 use crate::env::Candidate;
-use crate::media::{Play, Side};
+use crate::media::{Mixing, Play, Side};
 use crate::message::{body, wire};
 use crate::routing::TrunkConfig;
 use crate::sip::Message;
@@ -91,6 +91,35 @@ impl<'a> ServedCall<'a> {
     /// The sound that a side hears in place of the other side, except music on hold.
     pub fn playing(self, side: Side) -> Option<&'a Play> {
         self.0.media.services(side)?.play.as_ref()
+    }
+
+    /// The voices that a side exchanges with other calls.
+    pub fn mixing(self, side: Side) -> Option<&'a Mixing> {
+        self.0.media.services(side)?.mixing.as_ref()
+    }
+
+    /// Checks that the relay can decode and encode the audio of both sides.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn check_audio(self) -> Result<(), Obstacle> {
+        let b = self.0.leg(Side::B).ok_or(Obstacle::NotUp)?;
+        if !self.0.media.is_open() || self.has_direct_media() {
+            return Err(Obstacle::Unanchored);
+        }
+        if !self.0.media.has_known_audio([self.0.a, b]) {
+            return Err(Obstacle::Unreadable);
+        }
+        Ok(())
+    }
+
+    pub fn is_recording_paused(self) -> bool {
+        matches!(self.0.recordings.state(), RecordingState::Paused { .. })
+    }
+
+    /// The queue that has given the call to the agent on a side.
+    pub fn queue_of_agent(self, side: Side) -> Option<Arc<str>> {
+        Some(self.0.assignment(side)?.queue)
     }
 
     /// Whether the parties send their media to each other, so that the relay cannot play a sound to them.

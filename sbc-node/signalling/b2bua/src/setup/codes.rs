@@ -56,8 +56,13 @@ pub(super) fn carry_out(
     if let Err(refuse) = done {
         return candidate.refused(cx, refuse);
     }
+    Some(confirmation(candidate))
+}
+
+/// The call that tells a phone that its code was taken.
+pub(super) fn confirmation(candidate: Box<Candidate>) -> NewCall {
     let accepted = Accepted::unrouted(&candidate, Permit::none());
-    Some(NewCall { candidate, accepted, service: Treatment::Confirm })
+    NewCall { candidate, accepted, service: Treatment::Confirm }
 }
 
 fn pass_to_service(cx: &mut Cx<'_>, candidate: &Candidate, dialled: &str) -> Result<(), Refuse> {

@@ -44,6 +44,7 @@ pub(crate) mod redirect_server;
 mod replacing;
 mod ringing;
 mod roaming;
+pub(crate) mod room_call;
 mod screening;
 mod script;
 mod services;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::clearance::readdressed;
+use super::codes;
 use super::invite::{self, NewCall};
 use crate::call::{Recipient, STAND_IN_TAG};
 use crate::consult::Decision;
@@ -220,6 +221,13 @@ pub(crate) fn searched(
         }
         return candidate.refused(cx, no_call());
     };
+    // A supervisor does not call the user, so its routes have no say. The shard of the call checks its rights.
+    if matches!(pickup.query.target, PickupTarget::Supervised(_)) {
+        pickup.stage = PickupStage::Found(shard, call);
+        candidate.pickup = Some(pickup);
+        claim(cx, candidate);
+        return None;
+    }
     if wanted_slot(cx, &pickup.query).is_some_and(|slot| *slot != call.user) {
         // A pickup code parks nothing, and neither does a phone that was too late for the parked call.
         let uri = candidate.named.request_uri().ok();
@@ -312,6 +320,13 @@ pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
     cdr.billing.user = candidate.pickup.as_ref().map(|pickup| (&pickup.query.picker).into());
     cdr.billing.fields = candidate.fields;
     cx.event(Event::Cdr(Box::new(cdr)));
+}
+
+/// The supervisor will be called back. Returns the call that confirms its feature code.
+pub(crate) fn accepted(cx: &mut Cx<'_>, id: ResolveId) -> Option<NewCall> {
+    let mut candidate = take(cx, id)?;
+    candidate.pickup = None;
+    Some(codes::confirmation(candidate))
 }
 
 /// The shard of the call has refused the claim.

@@ -30,6 +30,9 @@ pub(crate) fn longest_ringing(
     calls: &impl CallViews,
     query: &PickupQuery,
 ) -> Option<FoundCall> {
+    if let PickupTarget::Supervised(user) = &query.target {
+        return oldest_conversation(cx, calls, user);
+    }
     if query.is_for_held_call() {
         let (call, _) = held_call(cx, calls, query)?;
         let (started_ms, user) = (call.facts.started_ms(), query.picker.clone());
@@ -55,10 +58,25 @@ pub(crate) fn longest_ringing(
         PickupTarget::Dialog(_)
         | PickupTarget::User(_)
         | PickupTarget::Any
-        | PickupTarget::Appearance(_) => None,
+        | PickupTarget::Appearance(_)
+        | PickupTarget::Supervised(_) => None,
     };
     let user = fork.leg.user.clone()?;
     Some(FoundCall { call: call.key.id, started_ms: call.facts.started_ms(), user, caller })
+}
+
+/// The established call that a user has had longest. During a consultation that is the call with the customer.
+fn oldest_conversation(cx: &Cx<'_>, calls: &impl CallViews, user: &UserId) -> Option<FoundCall> {
+    let config = cx.env.config.registrar.as_ref()?;
+    let is_of_user = |call: &CallView<'_>| {
+        let Some(up) = call.phase.up() else { return false };
+        let mut users = [call.a, &up.b].into_iter().filter_map(|leg| leg.user.as_ref());
+        call.facts.billing().third_party().is_none()
+            && users.any(|it| config.main_address(it) == user.aor())
+    };
+    let call = calls.iter().filter(is_of_user).min_by_key(|call| call.facts.started_ms())?;
+    let started_ms = call.facts.started_ms();
+    Some(FoundCall { call: call.key.id, started_ms, user: user.clone(), caller: None })
 }
 
 /// The slot in which a call is parked, if a query names it. Only a picker of the slot's tenant can.
@@ -73,7 +91,7 @@ pub(crate) fn parked_in<'c>(
         PickupTarget::User(wanted) => slot == wanted,
         // RFC 5359 §2.15: the BLF of the slot shows this dialog.
         PickupTarget::Dialog(name) => is_dialog(room, name),
-        PickupTarget::Any | PickupTarget::Appearance(_) => false,
+        PickupTarget::Any | PickupTarget::Appearance(_) | PickupTarget::Supervised(_) => false,
     };
     let is_visible = query.domain.as_deref().is_none_or(|domain| domain == slot.domain());
     (is_named && is_visible && cx.is_park_slot(slot.aor())).then_some(slot)
@@ -135,7 +153,7 @@ pub(crate) fn ringing_fork<'c>(
                 !is_own_call && (is_group || config.main_address(user) == wanted.aor())
             }
             PickupTarget::Dialog(name) => is_dialog(fork.leg, name),
-            PickupTarget::Appearance(_) => false,
+            PickupTarget::Appearance(_) | PickupTarget::Supervised(_) => false,
         };
         is_visible && is_named
     })

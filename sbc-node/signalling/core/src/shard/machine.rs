@@ -87,6 +87,10 @@ impl Core {
             watches: Default::default(),
             captures: None,
             services: None,
+            #[cfg(feature = "full")]
+            compress_body: Some(sbc_compression::compress),
+            #[cfg(not(feature = "full"))]
+            compress_body: None,
             stats: Stats::default(),
             bugs: Default::default(),
             initiations: cfg!(test).then(Vec::new),
@@ -293,6 +297,7 @@ impl Core {
             Input::Configure(config) => {
                 let before = cx.env.config.registrar.clone();
                 configure(&mut cx, config);
+                self.calls.take_steps(&mut cx);
                 proxied::configure(&mut self.proxy, cx.env, now);
                 if let Some(before) = before {
                     super::removed_users::revoke(&mut cx, &mut self.calls, &before);
@@ -518,6 +523,11 @@ fn tap(
     destination: Destination,
     message: &Message,
 ) {
+    // A ladder is readable only with the plain body, and its SRTP keys can be hidden only there.
+    #[cfg(feature = "full")]
+    let plain = sbc_compression::inflate(message, &env.config.limits).ok().flatten();
+    #[cfg(feature = "full")]
+    let message = plain.as_ref().unwrap_or(message);
     env.tap(now, direction, destination, message);
     if env.tracer.watches_all {
         outside_ladder::report(env, now, direction, destination, message);

@@ -3,6 +3,8 @@
 //! The contract between the core and the edge is `sbc-contract`. `machine.rs` dispatches each input to
 //! the calls, the proxy, the registrar or the probes.
 
+#[cfg(feature = "full")]
+mod compressed;
 mod configure;
 mod guarded;
 mod interface;

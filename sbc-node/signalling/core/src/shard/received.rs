@@ -125,6 +125,11 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     if !guarded::admits(cx, &flow, &message, key) {
         return;
     }
+    #[cfg(feature = "full")]
+    let message = match super::compressed::inflate(&message, &cx.env.config.limits) {
+        Ok(plain) => plain.unwrap_or(message),
+        Err(why) => return answer_alone(cx, &flow, &message, &why),
+    };
     if acknowledge_inherited_failure(cx, &flow, &message).is_some() {
         return;
     }

@@ -173,6 +173,9 @@ impl Gateway {
                     Output::Report(tag, report) => {
                         self.orders.push(ComponentCommand::Bot(tag.into(), report))
                     }
+                    Output::ThirdParty(tag, action) => {
+                        self.orders.push(ComponentCommand::ThirdParty(tag.into(), action))
+                    }
                     Output::Link(LinkCommand::Audio(_))
                     | Output::Script(_)
                     | Output::Rtp(_)

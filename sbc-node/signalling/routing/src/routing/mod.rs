@@ -86,9 +86,9 @@ pub use number::{Field, Numbers, Translation, is_emergency_service};
 pub use number::{apply as translate_number, is_service};
 pub use number_set::{NumberList, NumberSet, NumberSetBuilder};
 pub use policy::{
-    CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
-    Hold, MediaSecurity, PostDialLimit, PreconditionMode, Redirects, SessionTimerMode,
-    SessionTimerPolicy, Transfers, VectorPolicy, is_listed,
+    CodecPolicy, Compression, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy,
+    HeaderPolicy, Hold, MediaSecurity, PostDialLimit, PreconditionMode, Redirects,
+    SessionTimerMode, SessionTimerPolicy, Transfers, VectorPolicy, is_listed,
 };
 pub use prefix::{
     ANY_PREFIX, MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable,

@@ -242,6 +242,16 @@ pub enum EarlyMedia {
     Gated,
 }
 
+/// The coding of the bodies that a trunk is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Compression {
+    /// The zlib format (RFC 1950), which Kamailio's `gzcompress` reads.
+    Deflate,
+    /// The gzip format (RFC 1952).
+    Gzip,
+}
+
 /// The treatment of a REFER (RFC 3515) from a trunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -19,8 +19,9 @@ use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::number_set::NumberSet;
 use super::policy::{
-    CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
-    Hold, MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers, VectorPolicy,
+    CodecPolicy, Compression, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy,
+    HeaderPolicy, Hold, MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers,
+    VectorPolicy,
 };
 use super::quality::Quality;
 use super::rates::{Deck, Price};
@@ -170,6 +171,8 @@ with_defaults! {
         pub hold: Hold,
         /// Every INVITE to the trunk has an offer. The SBC makes one if the other side has made none.
         pub early_offer: bool,
+        /// The bodies of requests and responses to the trunk are compressed.
+        pub compression: Option<Compression>,
         /// Whether its callers get all responses in one dialog. `None`: only browsers do.
         pub one_early_dialog: Option<bool>,
         /// Reliable provisional responses (RFC 3262) are offered to the trunk.

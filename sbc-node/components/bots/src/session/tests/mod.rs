@@ -67,6 +67,7 @@ struct World {
     commands: Vec<LinkCommand>,
     binaries: Vec<Vec<u8>>,
     reports: Vec<BotReport>,
+    third_party: Vec<sbc_supervision_types::SupervisionAction>,
     begun: Vec<Result<(), NotCalled>>,
     consultation_requests: Vec<ConsultationRequest>,
     notes: Vec<Note>,
@@ -92,6 +93,7 @@ impl World {
             commands,
             binaries,
             reports,
+            third_party: Vec::new(),
             begun,
             consultation_requests: Vec::new(),
             notes: Vec::new(),
@@ -162,6 +164,10 @@ impl World {
                 Output::Report(tag, report) => {
                     assert_eq!(tag, "core");
                     self.reports.push(report);
+                }
+                Output::ThirdParty(tag, action) => {
+                    assert_eq!(tag, "core");
+                    self.third_party.push(action);
                 }
                 Output::Consultation(consultation_request) => {
                     self.consultation_requests.push(*consultation_request)
@@ -419,6 +425,23 @@ fn the_core_has_each_event_for_the_cdr_at_once_and_dropped_audio_within_a_second
         ..connected
     };
     assert_eq!(w.reports, [connected, troubled, BotReport { dropped_ms: 121_002, ..troubled }]);
+}
+
+#[test]
+fn the_requests_of_a_bot_about_a_third_party_go_to_the_core() {
+    use sbc_supervision_types::{SupervisionAction, SupervisionMode};
+    let mut world = World::up(None);
+    world.bot(&json!({ "event": "invite", "to": "200" }));
+    world.bot(&json!({ "event": "invite", "mode": "join" }));
+    world.bot(&json!({ "event": "mode", "mode": "shout" }));
+    world.bot(&json!({ "event": "mode", "mode": "join" }));
+    world.bot(&json!({ "event": "dismiss" }));
+    let wanted = [
+        SupervisionAction::Invite { to: "200".into(), mode: SupervisionMode::Listen },
+        SupervisionAction::SetMode(SupervisionMode::Join),
+        SupervisionAction::Dismiss,
+    ];
+    assert_eq!(world.third_party, wanted);
 }
 
 #[test]

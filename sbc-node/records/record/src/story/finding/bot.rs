@@ -38,7 +38,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             format!("{name} takes only messages and subscriptions."),
             "Give its route `methods = [\"MESSAGE\", \"SUBSCRIBE\"]`.",
         ),
-        PeerKind::Queue | PeerKind::Slot => Finding::new(
+        PeerKind::Queue | PeerKind::Slot | PeerKind::Mixer => Finding::new(
             "codec",
             format!("The caller offered no audio in which {endpoint} can play its music."),
             "Allow G.711, G.722 or Opus in `[trunk.codecs]` of the caller's trunk, or on the phone.",

@@ -22,7 +22,8 @@ fn each_defect_has_its_answer() {
     for (from, to, status) in [
         ("Max-Forwards: 70", "Max-Forwards: 0", "483"),
         ("Subject: hello", "Require: 100rel, nosuch, other", "420"),
-        ("Subject: hello", "Content-Encoding: gzip", "415"),
+        ("Subject: hello", "Content-Encoding: br", "415"),
+        ("Subject: hello", "Content-Encoding: gzip", "400"),
         ("application/sdp", "application/isup", "415"),
         ("m=audio", "m=audio x", "488"),
         ("c=IN IP4 10.0.0.77\n", "", "488"),

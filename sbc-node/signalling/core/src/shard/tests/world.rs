@@ -325,6 +325,8 @@ impl World {
                 Output::Event(Event::Quality { trunk, mos, .. }) => {
                     self.mos_reports.push((trunk, mos))
                 }
+                // The same entries are in the CDRs.
+                Output::Event(Event::Supervision { .. }) => {}
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::TakenOver(_)) => self.traces.push("taken over".to_owned()),
                 Output::Event(Event::Connected { .. }) => {}

@@ -210,6 +210,7 @@ rows! {
     ];
     ClickToDial => User, click_to_dial, [(NoNewCaller, &[Screening])];
     Connect => User, connect, [(NoNewCaller, &[Screening])];
+    ThirdParty => User, third_party, [(NoNewCaller, &[Screening])];
     Forward => User, forward, [(SettingsStay, &[Lock]), (NoNewCaller, &[Screening])];
     ForwardingCode => User, forwarding_code, [
         (NoCall, OF_CALLS),

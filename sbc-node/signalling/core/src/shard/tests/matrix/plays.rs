@@ -9,7 +9,10 @@ use super::super::world::*;
 use super::Rule;
 use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
 use crate::call_id::CallId;
-use crate::contract::{CdrLeg, ComponentCommand, Control, Dial, RETURN_PATH_HEADER, ShardCore};
+use crate::contract::{
+    CdrLeg, ComponentCommand, Control, Dial, RETURN_PATH_HEADER, Requester, ShardCore,
+    SupervisionAction, SupervisionMode, SupervisionRequest,
+};
 use crate::media::Side;
 use crate::registrar::UserSettings;
 use crate::routing::Assignment;
@@ -86,6 +89,17 @@ pub(super) fn connect(s: &mut Stage) {
     s.arm();
     let call = s.c.h.w.core.calls().next().unwrap().id;
     s.c.h.w.control(call, &Control::Connect { stays: Side::B, to: s.to.into() }).unwrap();
+}
+
+pub(super) fn third_party(s: &mut Stage) {
+    talks(s);
+    s.arm();
+    let call = s.c.h.w.core.calls().next().unwrap().id;
+    let action = SupervisionAction::Invite { to: s.to.into(), mode: SupervisionMode::Join };
+    let by = Requester::Application("ann".into());
+    let request = SupervisionRequest { by, action, side: Some(Side::B) };
+    // The service itself refuses a user of another tenant.
+    _ = s.c.h.w.control(call, &Control::ThirdParty(Box::new(request)));
 }
 
 pub(super) fn forward(s: &mut Stage) {

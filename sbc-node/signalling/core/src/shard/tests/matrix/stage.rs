@@ -520,6 +520,10 @@ pub(super) fn settings(way: Scenario, target: &'static str, rule: Option<Rule>) 
     if way == Scenario::PassedTransfer {
         settings.one.transfers = Transfers::Pass;
     }
+    if way == Scenario::ThirdParty {
+        let policy = crate::contract::SupervisionPolicy { ring: RING, ..Default::default() };
+        settings.calls.supervision = Some(Arc::new(policy));
+    }
     settings.two.interface = GATEWAY_INTERFACE;
     settings.two.enabled = true;
     settings.two.lead_to_bot(Who::C.addr(), AudioCodec::Pcma);
