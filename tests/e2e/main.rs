@@ -17,6 +17,7 @@ mod budgets;
 mod captures;
 mod causes;
 mod cdrs;
+mod chat;
 mod clocks;
 mod cloud;
 mod cluster;

@@ -128,10 +128,7 @@ impl Office {
 
     fn holds(&self) {
         self.agent().command("hold", "");
-        wait_for("the hold", LONG, || {
-            let shown = self.node().ctl_text(&format!("calls show {}", self.watched())).1;
-            shown.contains("held").then_some(())
-        });
+        self.supervisor.wait_misses(&self.customer);
         self.agent().command("resume", "");
         self.check("after a hold");
     }
@@ -204,7 +201,7 @@ fn a_whisper_reaches_only_the_agent_through_a_hold_a_takeover_and_a_transfer() {
 
     office.customer.command("hangup", "");
     let cdr = wait_for("the CDR of the watched call", LONG, || {
-        office.node().cdrs().into_iter().find(|cdr| cdr["id"] == *id)
+        office.node().cdrs().into_iter().find(|cdr| cdr["call"] == *id)
     });
     let steps = cdr["third_parties"].as_array().expect("the steps").iter();
     let steps: Vec<&Value> = steps.map(|step| &step["step"]).collect();

@@ -1,12 +1,15 @@
 //! baresip as a phone with real audio: it plays a tone and records what it receives. The test
 //! compares both by frequency.
 
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::net::run;
+use serde_json::{Value, json};
+
+use crate::net::{run, stream_in};
 use crate::proc::Proc;
 
 /// A baresip with one account, which answers calls automatically.
@@ -64,7 +67,7 @@ impl Baresip {
         let host = phone.listen.rsplit_once(':').map_or(phone.listen, |(host, _)| host);
         let (user, transport, params) = (phone.user, phone.transport, phone.params);
         let account = format!("<sip:{user}@{host};transport={transport}>;regint=0{params}");
-        Baresip::launch(ns, dir, phone, &account, "", "", codec)
+        Baresip::launch(ns, dir, phone, &account, "", ("", &[]), codec)
     }
 
     /// Starts a phone with the given account line and more configuration lines.
@@ -75,7 +78,7 @@ impl Baresip {
         account: &str,
         config_lines: &str,
     ) -> Baresip {
-        Baresip::launch(ns, dir, phone, account, config_lines, "", Codec::LOUD_PCMA)
+        Baresip::launch(ns, dir, phone, account, config_lines, ("", &[]), Codec::LOUD_PCMA)
     }
 
     /// Like [`Baresip::start_as`], with the given codec.
@@ -87,7 +90,7 @@ impl Baresip {
         config_lines: &str,
         codec: Codec,
     ) -> Baresip {
-        Baresip::launch(ns, dir, phone, account, config_lines, "", codec)
+        Baresip::launch(ns, dir, phone, account, config_lines, ("", &[]), codec)
     }
 
     /// Starts a phone with PCMA and a small generated picture in VP8, which does not register.
@@ -101,14 +104,29 @@ impl Baresip {
         );
         // baresip hangs up at the end of its tone, so this one lasts ten minutes.
         let codec = Codec { effects: "gain -10 repeat 9", ..Codec::PCMA };
-        Baresip::launch(ns, dir, phone, &account, &config_lines, "", codec)
+        Baresip::launch(ns, dir, phone, &account, &config_lines, ("", &[]), codec)
+    }
+
+    /// Like [`Baresip::start_as`], with one contact. The command `message` sends its text there.
+    pub fn start_with_contact(
+        ns: &str,
+        dir: &Path,
+        phone: &Phone,
+        account: &str,
+        config_lines: &str,
+        uri: &str,
+    ) -> Baresip {
+        let config_lines = format!("module_app contact.so\n{config_lines}");
+        let contacts = format!("<{uri}>\n");
+        // Without a terminal, baresip shows a text only in its trace of SIP.
+        Baresip::launch(ns, dir, phone, account, &config_lines, (&contacts, &["-s"]), Codec::PCMA)
     }
 
     /// Starts a phone that subscribes to the presence of a URI.
     pub fn watch(ns: &str, dir: &Path, phone: &Phone, account: &str, uri: &str) -> Baresip {
         let modules = "module_app contact.so\nmodule_app presence.so\n";
         let contacts = format!("<{uri}>;presence=p2p\n");
-        Baresip::launch(ns, dir, phone, account, modules, &contacts, Codec::LOUD_PCMA)
+        Baresip::launch(ns, dir, phone, account, modules, (&contacts, &[]), Codec::LOUD_PCMA)
     }
 
     fn launch(
@@ -117,7 +135,7 @@ impl Baresip {
         phone: &Phone,
         account: &str,
         config_lines: &str,
-        contacts: &str,
+        (contacts, options): (&str, &[&str]),
         Codec { name, module, rate_hz, channels, effects }: Codec,
     ) -> Baresip {
         let dir = dir.join(phone.user);
@@ -151,6 +169,7 @@ impl Baresip {
         std::fs::write(dir.join("accounts"), account).expect("accounts");
         std::fs::write(dir.join("contacts"), contacts).expect("contacts");
         let mut args = vec!["-f".to_owned(), path, "-t".to_owned(), phone.quit_after_s.to_string()];
+        args.extend(options.iter().map(|option| (*option).to_owned()));
         if let Some(uri) = phone.dial {
             args.extend(["-e".to_owned(), format!("/dial {uri}")]);
         }
@@ -209,4 +228,29 @@ pub fn frequency(file: &Path) -> (f64, f64) {
             .unwrap_or_else(|| panic!("no {name} in {text}"))
     };
     (field("Rough"), field("Length"))
+}
+
+/// Runs a command of the baresip whose module `ctrl_tcp` listens at `control`, and returns its output.
+/// Messages are netstrings with JSON.
+pub fn command(ns: &str, control: &str, name: &str, params: &str) -> String {
+    let mut stream = stream_in(ns, control);
+    stream.set_read_timeout(Some(crate::three::LONG)).expect("a timeout");
+    let request = json!({ "command": name, "params": params }).to_string();
+    let netstring = format!("{}:{request},", request.len());
+    stream.write_all(netstring.as_bytes()).expect("a command to baresip");
+    let mut reader = BufReader::new(stream);
+    loop {
+        let mut head = Vec::new();
+        reader.read_until(b':', &mut head).expect("a netstring");
+        let digits = String::from_utf8_lossy(&head);
+        let length: usize = digits.trim_matches([',', ':']).parse().expect("a length");
+        let mut body = vec![0; length];
+        reader.read_exact(&mut body).expect("a message of baresip");
+        let message: Value = serde_json::from_slice(&body).expect("JSON");
+        // Events arrive on the same connection.
+        if message["response"] == true {
+            assert_eq!(message["ok"], true, "the phone has no call, or refuses {name}: {message}");
+            return message["data"].as_str().unwrap_or_default().to_owned();
+        }
+    }
 }

@@ -10,6 +10,7 @@ use super::{files, read, report};
 /// only drives or queries a shard takes `sbc-contract`.
 const ABOVE_THE_B2BUA: &[&str] = &[
     "sbc-bots-call",
+    "sbc-chat-call",
     "sbc-core",
     "sbc-duration-warning-call",
     "sbc-lines-call",
@@ -29,6 +30,7 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-bot-types",
     "sbc-bots-call",
     "sbc-cdr-words",
+    "sbc-chat-call",
     "sbc-compression",
     "sbc-contract",
     "sbc-core",

@@ -102,6 +102,8 @@ kinds! {
     /// - `XMPP server TRUNK:` …: the [XMPP server](xmpp.md#faults) is down, refuses the component,
     ///   or does not answer; no message and no presence passes
     /// - `file of XMPP:` …: a node without a cluster cannot use [its file](xmpp.md#in-a-cluster)
+    /// - `file of chat rooms:` …: a node without a cluster cannot use [its file](chat.md#rules), and rejects all
+    ///   messages for rooms
     /// - `msrp:` …: the node cannot listen for an [MSRP](mobile.md#msrp) stream, or cannot connect
     ///   to its peer
     /// - `receiver NAME:` …: a [webhook or syslog server](notifications.md#when-a-receiver-fails)

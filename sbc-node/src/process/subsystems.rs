@@ -76,6 +76,8 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("SMS", sbc_sms::assemble),
     #[cfg(feature = "full")]
     simulated("XMPP", sbc_xmpp::assemble),
+    #[cfg(feature = "full")]
+    real("chat rooms", sbc_chat::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
     real("metrics of removed trunks", trunk_series::assemble),

@@ -1,11 +1,10 @@
 //! The parties of a video call: a browser with JsSIP, and baresip with VP8 over plain RTP.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use sbc_kit::{http, until};
-use sbc_tests::baresip::{Baresip, Phone};
+use sbc_tests::baresip::{self, Baresip, Phone};
 use sbc_tests::net::stream_in;
 use sbc_tests::proc::Proc;
 use sbc_tests::three::LONG;
@@ -245,31 +244,8 @@ impl VideoPhone {
         self.baresip.assert_heard(f64::from(hz), 1.0);
     }
 
-    /// Runs a command of baresip's menu, and returns its output. Messages are netstrings with JSON.
     fn command(&self, name: &str) -> String {
-        let mut stream = stream_in(&self.ns, PHONE_CONTROL);
-        stream.set_read_timeout(Some(LONG)).expect("a timeout");
-        let request = json!({ "command": name }).to_string();
-        let netstring = format!("{}:{request},", request.len());
-        stream.write_all(netstring.as_bytes()).expect("a command to baresip");
-        let mut reader = BufReader::new(stream);
-        loop {
-            let mut head = Vec::new();
-            reader.read_until(b':', &mut head).expect("a netstring");
-            let digits = String::from_utf8_lossy(&head);
-            let length: usize = digits.trim_matches([',', ':']).parse().expect("a length");
-            let mut body = vec![0; length];
-            reader.read_exact(&mut body).expect("a message of baresip");
-            let message: Value = serde_json::from_slice(&body).expect("JSON");
-            // Events arrive on the same connection.
-            if message["response"] == true {
-                assert_eq!(
-                    message["ok"], true,
-                    "the phone has no call, or refuses {name}: {message}"
-                );
-                return message["data"].as_str().unwrap_or_default().to_owned();
-            }
-        }
+        baresip::command(&self.ns, PHONE_CONTROL, name, "")
     }
 
     /// The audio packets received from all sources.

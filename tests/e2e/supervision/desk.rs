@@ -5,7 +5,7 @@
 
 use std::f64::consts::TAU;
 use std::fs::{File, OpenOptions};
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -14,10 +14,8 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::Mode;
 use parking_lot::Mutex;
-use sbc_tests::baresip::{Baresip, Codec, Phone};
-use sbc_tests::net::stream_in;
+use sbc_tests::baresip::{self, Baresip, Codec, Phone};
 use sbc_tests::wait_for;
-use serde_json::json;
 
 use crate::codecs::LONG;
 
@@ -83,20 +81,8 @@ impl Desk {
         Desk { hz: phone.tone_hz, ns: ns.to_owned(), control, played, _baresip: baresip }
     }
 
-    /// Runs a command of baresip's menu. Messages are netstrings with JSON.
     pub(super) fn command(&self, name: &str, params: &str) {
-        let mut stream = stream_in(&self.ns, &self.control);
-        stream.set_read_timeout(Some(LONG)).expect("a timeout");
-        let request = json!({ "command": name, "params": params }).to_string();
-        write!(stream, "{}:{request},", request.len()).expect("a command to baresip");
-        let mut replies = String::new();
-        while !replies.contains("\"response\":true") {
-            let mut chunk = [0; 4_096];
-            let length = stream.read(&mut chunk).expect("the reply of baresip");
-            assert_ne!(length, 0, "{replies}");
-            replies += &String::from_utf8_lossy(&chunk[..length]);
-        }
-        assert!(replies.contains("\"ok\":true"), "{name}: {replies}");
+        baresip::command(&self.ns, &self.control, name, params);
     }
 
     /// The position of the loudspeaker, for [`Desk::tones_since`].
@@ -118,11 +104,22 @@ impl Desk {
     pub(super) fn wait_hears(&self, others: &[&Desk], when: &str) {
         let mut wanted: Vec<u32> = others.iter().map(|desk| desk.hz).collect();
         wanted.sort_unstable();
+        let what = format!("hear exactly {wanted:?} {when}");
+        self.wait_until(&what, |tones| tones == wanted);
+    }
+
+    /// Waits until the desk does not hear another one for a quarter of a second.
+    #[track_caller]
+    pub(super) fn wait_misses(&self, other: &Desk) {
+        self.wait_until(&format!("miss {} Hz", other.hz), |tones| !tones.contains(&other.hz));
+    }
+
+    #[track_caller]
+    fn wait_until(&self, what: &str, fits: impl Fn(&[u32]) -> bool) {
         let from = self.position();
-        let what = format!("the desk of {} Hz to hear exactly {wanted:?} {when}", self.hz);
-        wait_for(&what, LONG, || {
+        wait_for(&format!("the desk of {} Hz to {what}", self.hz), LONG, || {
             let last = self.tones_since(self.position().saturating_sub(5 * WINDOW).max(from));
-            (last.len() >= 5 && last.iter().all(|tones| *tones == wanted)).then_some(())
+            (last.len() >= 5 && last.iter().all(|tones| fits(tones))).then_some(())
         });
     }
 }

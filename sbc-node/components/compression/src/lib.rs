@@ -1,7 +1,8 @@
 //! Compressed bodies of SIP messages: `Content-Encoding: gzip` and `deflate` (RFC 3261 §20.12, RFC 9110 §8.4.1).
 //!
 //! The shard inflates a body once the guard has admitted its message, and compresses one after the rules of its
-//! trunk. So rules, scripts, the B2BUA and the components see only plain bodies. A proxy changes no body.
+//! trunk. So rules, scripts, the B2BUA and the components see only plain bodies. Ladders get an inflated copy of
+//! their own, of any packet that the flood limits have let through. A proxy changes no body.
 
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,15 @@ pub fn inflate(message: &Message, limits: &Limits) -> Result<Option<Message>, In
 pub fn compress(data: &Bytes, coding: Compression) -> Option<Bytes> {
     let message = sip::parse(data.clone(), &Limits::NONE).ok()?;
     if message.body().is_empty() || message.has(HeaderName::ContentEncoding) {
+        return None;
+    }
+    // RFC 7616 §3.4.3: these credentials cover the body as it is.
+    let credentials = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
+    if credentials
+        .into_iter()
+        .flat_map(|name| message.lines(name))
+        .any(|it| it.contains("auth-int"))
+    {
         return None;
     }
     let level = flate2::Compression::default();

@@ -110,6 +110,7 @@ fn only_a_plain_body_that_becomes_shorter_is_compressed() {
     assert!(compressed("", &long).is_some());
     assert_eq!(compressed("", ""), None);
     assert_eq!(compressed("", "hi"), None);
+    assert_eq!(compressed("Authorization: Digest qop=auth-int\r\n", &long), None);
     assert_eq!(compressed("e: br\r\n", &long), None);
     assert_eq!(compress(&Bytes::from_static(b"\r\n\r\n"), Compression::Gzip), None);
 }

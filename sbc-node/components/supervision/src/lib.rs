@@ -11,8 +11,7 @@
 //! the waiting room, so codecs, encryption, NAT, limits, billing and takeover need nothing new. That call is made on
 //! the shard and in the address group of the watched call, and its record holds the only replicated state.
 //!
-//! The relay mixes. A mixer that was a SIP recorder with a third stream would need a dialog that follows holds,
-//! transfers and takeovers, and a second jitter buffer on the way back.
+//! The relay does the mixing, so no further dialog has to follow holds, transfers and takeovers.
 //!
 //! | crate | |
 //! |---|---|

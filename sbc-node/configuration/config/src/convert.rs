@@ -180,6 +180,7 @@ fn file_config(
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let supervision = super::supervision::convert(cx, file, registrar.as_ref());
+    let chat = super::chat::convert(cx, file, presence.as_ref());
     let xcap = super::xcap::convert(cx, file, of_users.as_deref(), presence.as_ref());
     let sip_limits = sip_limits(cx, &file.sip);
     let max_subscriptions = presence::relayed_max(node.shards);
@@ -199,6 +200,7 @@ fn file_config(
             recording,
             max_subscriptions,
             supervision,
+            chat,
             ..calls(cx, file, cluster.as_ref())
         },
         routing,

@@ -91,6 +91,7 @@ pub(super) fn keys_of_peers(
         ("phones", super::registrar::domain(file, trunk.name.get_ref()).is_some()),
         ("media-security", trunk.media_security.is_some()),
         ("media-family", !matches!(trunk.media_family, raw::MediaFamily::Auto)),
+        ("compression", trunk.compression.is_some()),
         ("dtmf", trunk.dtmf != sbc_contract::routing::DtmfMode::Auto),
         ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
     ];

@@ -12,6 +12,7 @@ mod alarms;
 mod audio;
 mod bot;
 mod captures;
+mod chat;
 mod class;
 mod cloud;
 pub mod combine;

@@ -74,6 +74,7 @@ pub(super) struct File {
     pub(super) admin: Admin,
     pub(super) control: Option<Spanned<super::control::Control>>,
     pub(super) console: Option<Spanned<super::console::Console>>,
+    pub(super) chat: Option<Spanned<super::chat::Chat>>,
     pub(super) supervision: Option<Spanned<super::supervision::Supervision>>,
     pub(super) xcap: Option<Spanned<super::xcap::Xcap>>,
     pub(super) history: Option<Spanned<super::history::History>>,

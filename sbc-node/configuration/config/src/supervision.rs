@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_contract::{RegistrarConfig, SupervisionMode, SupervisionPolicy, Supervisor};
+use sbc_contract::{RegistrarConfig, SupervisionMode, SupervisionPolicy, SupervisorRights};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -35,6 +35,7 @@ pub(super) struct Supervision {
     /// The tenants whose own accounts and API tokens may invite a third party to their calls.
     #[serde(default)]
     tenants: Vec<Spanned<String>>,
+    /// The users that may dial the feature code.
     #[serde(default)]
     supervisor: Vec<SupervisorText>,
 }
@@ -91,7 +92,10 @@ pub(super) fn convert(
         if let Some((user, rights)) = supervisor(cx, text, registrar)
             && policy.supervisors.insert(user, rights).is_some()
         {
-            cx.problem(text.user.span(), format!("\"{}\" is there twice", text.user.get_ref()));
+            cx.problem(
+                text.user.span(),
+                format!("\"{}\" is a supervisor already", text.user.get_ref()),
+            );
         }
     }
     Some(Arc::new(policy))
@@ -153,7 +157,7 @@ fn supervisor(
     cx: &mut Context<'_>,
     text: &SupervisorText,
     registrar: &RegistrarConfig,
-) -> Option<(Box<str>, Supervisor)> {
+) -> Option<(Box<str>, SupervisorRights)> {
     let (name, domain) = match (text.user.get_ref().split_once('@'), &*registrar.policy.domains) {
         (Some((name, domain)), _) => (name, domain.to_ascii_lowercase()),
         (None, [domain]) => (text.user.get_ref().as_str(), domain.to_string()),
@@ -185,5 +189,5 @@ fn supervisor(
         Mode::Whisper => SupervisionMode::Whisper,
         Mode::Join => SupervisionMode::Join,
     };
-    Some((user, Supervisor { supervises, highest_mode }))
+    Some((user, SupervisorRights { supervises, highest_mode }))
 }

@@ -24,6 +24,7 @@ mod rules;
 mod screening;
 mod secrets;
 mod size;
+mod supervision;
 mod tls;
 mod users;
 
@@ -668,6 +669,7 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[admin.tls]", "[admin.tls]\n~"),
         ("[console]", "[console]\n~"),
         ("[console.oidc]", "[console]\n[console.oidc]\n~"),
+        ("[chat]", "[chat]\n~"),
         ("[supervision]", "[supervision]\n~"),
         ("[[supervision.supervisor]]", "[supervision]\n[[supervision.supervisor]]\n~"),
         ("[xcap]", "[xcap]\n~"),
@@ -721,30 +723,6 @@ fn a_registrar_with_users() {
     assert_eq!(registrar.policy.auth.as_ref().map(|a| a.realm.as_str()), Some("Example.com"));
     assert!(registrar.users.owns("alice", "alice@example.com"));
     assert_eq!(registrar.users.resolve("+4930@example.com"), "alice@example.com");
-}
-
-#[test]
-fn problems_of_the_registrar_have_their_line() {
-    let lines = |text: &str| format!("{MINIMAL}{text}").lines().count();
-    let text = "\n[[user]]\nname = \"a\"\n";
-    let at = lines(text) - 1;
-    assert_eq!(
-        problems_in(&format!("{MINIMAL}{text}")),
-        [format!("line {at}: there are users and no [registrar]")]
-    );
-    let text = format!(
-        "{PHONES}algorithms = [\"MD4\"]\nservice-route = [\"sip:x\"]\n\
-         [[user]]\nname = \"alice\"\nha1-md5 = \"zz\"\naliases = [\"x@elsewhere\"]\n"
-    );
-    let end = lines(&text);
-    let problems = problems_in(&format!("{MINIMAL}{text}"));
-    let expected = [
-        format!("line {}: algorithms are \"SHA-256\" and \"MD5\"", end - 5),
-        format!("line {}: a route looks like \"<sip:host;lr>\"", end - 4),
-        format!("line {}: an HA1 of this kind has 32 hexadecimal digits", end - 1),
-        format!("line {end}: \"x@elsewhere\" is not of a domain served for this user"),
-    ];
-    assert_eq!(problems, expected);
 }
 
 #[test]

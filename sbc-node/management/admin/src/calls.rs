@@ -207,12 +207,11 @@ pub(crate) async fn show(
 ) -> Result<pb::ShowCallReply, Status> {
     let id = call_id(&request.id)?;
     let now_ms = unix_ms();
-    let has_third_parties = context.running.load().config.calls.supervision.is_some();
     let answers = context
         .shards
         .ask(move |core, _, anchor| {
             let mut call = core.call(id)?;
-            if has_third_parties && call.third_party.is_none() {
+            if call.may_be_watched && call.third_party.is_none() {
                 let mut all = core.calls().filter(|it| it.state != CallState::Ending);
                 call.third_party = all.find_map(|it| it.third_party.filter(|it| it.call == id));
             }

@@ -2,7 +2,7 @@
 
 use sbc_contract::media::Side;
 use sbc_contract::{
-    Control, Requester, SupervisionAction, SupervisionMode, SupervisionRequest, ThirdParty,
+    Control, Inviter, Requester, SupervisionAction, SupervisionMode, SupervisionRequest, ThirdParty,
 };
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::CallAction;
@@ -61,6 +61,7 @@ pub(crate) fn for_tenant(
         (None | Some(Side::B), false, true) => Some(Side::B),
         (_, _, _) => return Err(Status::permission_denied("that side is no phone of this tenant")),
     };
+    request.by = Requester::Tenant(audit::author().into());
     Ok(Control::ThirdParty(request))
 }
 
@@ -69,5 +70,6 @@ pub(crate) fn summary(third_party: &ThirdParty) -> pb::ThirdParty {
         call: third_party.call.to_string(),
         party: third_party.party.to_string(),
         mode: third_party.mode.as_str().to_owned(),
+        is_of_operator: third_party.inviter == Inviter::Operator,
     }
 }

@@ -451,7 +451,7 @@ impl<'c> Stage<'c> {
                 Reply::Screened(findings)
             }
             ServiceQuery::Push(_) => Reply::Pushed(false),
-            ServiceQuery::Line(_) => query.unanswered(),
+            ServiceQuery::Line(_) | ServiceQuery::Chat(_) => query.unanswered(),
             ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) => Reply::Credited(Ok(())),
             ServiceQuery::Control { application, .. } => {
                 let answer = self.call.applications.get(&**application);

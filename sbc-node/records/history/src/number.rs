@@ -213,7 +213,9 @@ impl PersonalNumber {
         let agent = record.queue.iter().flat_map(|queue| &queue.agent);
         let members = record.attempts.iter().flat_map(|attempt| &attempt.member);
         let others = others.into_iter().flatten().chain(members).chain(record.asserted_caller());
-        let parties = uris.into_iter().chain(others).chain(contacts).chain(agent);
+        let third_parties = record.third_parties.iter().flat_map(|step| [&step.party, &step.by]);
+        let parties =
+            uris.into_iter().chain(others).chain(contacts).chain(agent).chain(third_parties);
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();
         let said = record.attempts.iter().flat_map(|attempt| [&attempt.said, &attempt.failure]);

@@ -164,7 +164,7 @@ macro_rules! cdr_fields {
                 /// for other calls.
                 [routing] third_party_of: Option<String> = IfAny(cdr.billing.third_party().map(|it| it.call)),
                 /// The steps of the call's third parties, and the requests for one that were refused; the
-                /// first 32. Absent if there were none.
+                /// first 32, with 8 refusals at most. Absent if there were none.
                 [routing] third_parties: Vec<ThirdPartyStep>
                     = IfAny(cdr.billing.supervision.as_ref().and_then(|it| filled(&it.entries))),
             }

@@ -53,6 +53,12 @@ pub fn summarise(call: CallView<'_>) -> CallSummary {
         transcodings: call.media.transcodings().collect(),
         queue: queue(call),
         third_party: call.facts.billing().third_party().cloned(),
+        may_be_watched: call
+            .facts
+            .billing()
+            .supervision
+            .as_ref()
+            .is_some_and(|it| !it.entries.is_empty()),
     }
 }
 

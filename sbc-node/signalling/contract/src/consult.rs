@@ -115,6 +115,8 @@ pub enum ServiceQuery {
     CreditUnused(Charge),
     /// Asks for a key of a shared line.
     Line(LineQuery),
+    /// Passes a user's MESSAGE to a chat room. This query is not about a call.
+    Chat(crate::ChatMessage),
 }
 
 impl ServiceQuery {
@@ -127,6 +129,7 @@ impl ServiceQuery {
             ServiceQuery::Push(_) => Reply::Pushed(false),
             ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) => Reply::Credited(Err(503)),
             ServiceQuery::Line(_) => Reply::Line(LineReply::Undecided),
+            ServiceQuery::Chat(_) => Reply::Chat(crate::ChatReply::Unavailable),
         }
     }
 }
@@ -179,6 +182,7 @@ pub enum Reply {
     /// Whether the call may begin, or else the status that refuses it.
     Credited(Result<(), u16>),
     Line(LineReply),
+    Chat(crate::ChatReply),
 }
 
 /// The results of the look-ups about a call.

@@ -16,6 +16,8 @@ pub struct CallPolicy {
     pub max_relays: usize,
     /// `None` unless calls may have third parties.
     pub supervision: Option<Arc<crate::SupervisionPolicy>>,
+    /// `None` unless there are chat rooms.
+    pub chat: Option<Arc<crate::ChatPolicy>>,
     /// Subscriptions outside calls (SUBSCRIBE, REFER) that one shard holds; beyond it 503.
     pub max_subscriptions: usize,
     /// The maximum number of subscriptions of one phone's user.
@@ -63,6 +65,7 @@ impl Default for CallPolicy {
     fn default() -> Self {
         CallPolicy {
             supervision: None,
+            chat: None,
             max_calls: 100_000,
             max_relays: 20_000,
             max_subscriptions: 50_000,

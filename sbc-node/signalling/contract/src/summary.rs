@@ -80,6 +80,8 @@ pub struct CallSummary {
     pub queue: Option<QueueEntry>,
     /// Set if this is the call to a third party.
     pub third_party: Option<crate::ThirdParty>,
+    /// A third party was asked for, and may be in the call.
+    pub may_be_watched: bool,
 }
 
 impl CallSummary {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 pub use sbc_supervision_types::{
     SupervisionAction, SupervisionMode, SupervisionPolicy, SupervisionRefusal, SupervisionStep,
-    Supervisor,
+    SupervisorRights,
 };
 
 use crate::call_id::CallId;
@@ -23,8 +23,10 @@ pub struct SupervisionRequest {
 /// The origin of a [`SupervisionRequest`], which decides whose rights apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// An account or a token, with its name. The API has checked its rights, and audits the request.
+    /// An account or a token of the operator, with its name. The API has checked its rights, and audits the request.
     Application(Arc<str>),
+    /// The same for an account or a token that is bound to a tenant.
+    Tenant(Arc<str>),
     /// A user has dialled the feature code for another one.
     Supervisor { user: UserId, of: UserId },
     /// The bot on this side of the call.
@@ -43,6 +45,14 @@ pub struct Supervision {
 impl Supervision {
     /// The entries are in the call's replicated record. The audit log has any further ones.
     pub const ENTRIES_MAX: usize = 32;
+    /// Refusals must not take the place of the steps that have happened.
+    pub const REFUSALS_MAX: usize = 8;
+
+    pub fn has_room_for(&self, step: SupervisionStep) -> bool {
+        let refusals = self.entries.iter().filter(|it| it.step == SupervisionStep::Refused).count();
+        self.entries.len() < Supervision::ENTRIES_MAX
+            && (step != SupervisionStep::Refused || refusals < Supervision::REFUSALS_MAX)
+    }
 }
 
 /// All that a node needs to connect the call of a third party with the call that it watches.
@@ -55,8 +65,17 @@ pub struct ThirdParty {
     pub mode: SupervisionMode,
     /// Our tag on the leg that hears a whisper. Unlike a side, it cannot come to name another party.
     pub coached_tag: Arc<str>,
-    /// The party has asked for the call itself, and keeps it only as long as its own rights cover it.
-    pub needs_rights: bool,
+    pub inviter: Inviter,
+}
+
+/// The kind of [`Requester`] that has invited a third party.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inviter {
+    Operator,
+    Tenant,
+    /// The party itself, which keeps the call only as long as its own rights cover it.
+    Supervisor,
+    Bot,
 }
 
 /// One step of a third party.

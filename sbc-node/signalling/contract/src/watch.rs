@@ -79,4 +79,6 @@ pub enum ComponentCommand {
     Bot(Arc<str>, BotReport),
     /// The request of the bot whose leg has this local tag.
     ThirdParty(Arc<str>, crate::SupervisionAction),
+    /// Sends a text to a user. Goes to every shard.
+    Text(crate::TextToUser),
 }

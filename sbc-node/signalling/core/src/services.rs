@@ -12,5 +12,7 @@ pub(crate) fn all() -> Vec<Box<dyn CallService>> {
         Box::<sbc_duration_warning_call::DurationWarning>::default(),
         #[cfg(feature = "full")]
         Box::<sbc_supervision_call::ThirdParties>::default(),
+        #[cfg(feature = "full")]
+        Box::new(sbc_chat_call::ChatRooms),
     ]
 }

@@ -7,12 +7,12 @@ use sbc_contract::charging_vector::ChargingVector;
 use sbc_contract::net::Transport;
 use sbc_contract::passport::Signature;
 use sbc_contract::{
-    Billing, CaptureContent, CdrIdentity, InheritedPosition, QueueEntry, QueueOutcome, Supervision,
-    SupervisionEntry, SupervisionMode, SupervisionStep, ThirdParty,
+    Billing, CaptureContent, CdrIdentity, InheritedPosition, Inviter, QueueEntry, QueueOutcome,
+    Supervision, SupervisionEntry, SupervisionMode, SupervisionStep, ThirdParty,
 };
 use sbc_proto::record::v1 as wire;
 
-use super::{RecordError, Stored, address_in, address_out, fields};
+use super::{RecordError, Stored, address_in, address_out, fields, variants};
 
 // Reading these fields never fails, so that even a call with a damaged record is billed.
 fields! {
@@ -65,8 +65,10 @@ fields! { ChargingVector <=> wire::ChargingVector { icid, orig_ioi, term_ioi, tr
 fields! { Supervision <=> wire::Supervision { third_party, entries } }
 
 // A later release may know more modes and steps. The fallbacks let nobody hear more than before.
+variants! { Inviter <=> wire::Inviter { Supervisor, Operator, Tenant, Bot } else Supervisor }
+
 fields! {
-    ThirdParty <=> wire::ThirdPartyState { party, coached_tag, needs_rights }
+    ThirdParty <=> wire::ThirdPartyState { party, coached_tag, inviter }
     write(state) { call: state.call.0, mode: state.mode.as_str().to_owned() }
     read(stored) {
         call: CallId(stored.call),
@@ -167,7 +169,7 @@ pub(super) fn example_supervision() -> Box<Supervision> {
         party: party.clone(),
         mode: SupervisionMode::Whisper,
         coached_tag: "b1".into(),
-        needs_rights: true,
+        inviter: Inviter::Tenant,
     };
     let entry = SupervisionEntry {
         at_ms: 1_000,

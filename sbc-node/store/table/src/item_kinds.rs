@@ -73,6 +73,7 @@ kinds! {
     SETTINGS = saved("set/all/", "settings of users", Content::Setting);
     XCAP_DOCUMENTS = saved("xcap/all/", "XCAP documents", Content::Setting).at_most(200_000);
 
+    CHAT_ROOMS = saved("chat/room/", "chat rooms", Content::Setting).at_most(10_000);
     ACME_REQUESTS = left_out("acme/request/");
     BOT_CALLS = left_out("bot/call/").at_most(150_000);
     BOT_DELEGATIONS = left_out("bot/delegation/").at_most(20_000);

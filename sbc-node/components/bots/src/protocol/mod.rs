@@ -141,10 +141,12 @@ fn third_party(event: &str, text: &str) -> Result<BotCommand, Mistake> {
     let mode = mode.map(|it| SupervisionMode::named(&it).ok_or("mode is listen, whisper or join"));
     let action = match (event, mode.transpose()?) {
         ("invite", mode) => SupervisionAction::Invite {
-            to: to.ok_or("invite has no to")?.into(),
+            to: to.ok_or("the event invite lacks the field to")?.into(),
             mode: mode.unwrap_or(SupervisionMode::Listen),
         },
-        ("mode", mode) => SupervisionAction::SetMode(mode.ok_or("mode has no mode")?),
+        ("mode", mode) => {
+            SupervisionAction::SetMode(mode.ok_or("the event mode lacks the field mode")?)
+        }
         (_, _) => SupervisionAction::Dismiss,
     };
     Ok(BotCommand::ThirdParty(action))

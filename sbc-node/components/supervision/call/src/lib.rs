@@ -20,7 +20,7 @@ mod watched;
 
 use hashbrown::HashMap;
 use sbc_b2bua::service::{
-    CallService, Command, Controlled, FindCall, IncomingInvite, Rejection, ServedCall,
+    CallService, Command, ControlOutcome, FindCall, IncomingInvite, Rejection, ServedCall,
     ServiceContext, ShardCommand,
 };
 use sbc_contract::call_id::CallId;
@@ -73,7 +73,7 @@ impl CallService for ThirdParties {
         cx: &mut dyn ServiceContext,
         call: ServedCall<'_>,
         control: &Control,
-    ) -> Option<Controlled> {
+    ) -> Option<ControlOutcome> {
         let Control::ThirdParty(request) = control else { return None };
         Some(self.take_request(cx, call, request))
     }

@@ -4,20 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_b2bua::service::{
-    Command, Controlled, IncomingInvite, Progress, Rejection, RoomCall, RoomCallOwner, ServedCall,
-    ServiceContext, ShardCommand,
+    Command, ControlOutcome, IncomingInvite, Progress, Rejection, RoomCall, RoomCallOwner,
+    ServedCall, ServiceContext, ShardCommand,
 };
 use sbc_contract::media::Side;
 use sbc_contract::registrar::UserSettings;
 use sbc_contract::user_id::UserId;
 use sbc_contract::{
-    Event, Obstacle, PickupQuery, PickupTarget, Requester, SupervisionAction, SupervisionEntry,
-    SupervisionMode, SupervisionRefusal, SupervisionRequest, SupervisionStep, ThirdParty,
+    Event, Inviter, Obstacle, PickupQuery, PickupTarget, Requester, SupervisionAction,
+    SupervisionEntry, SupervisionMode, SupervisionRefusal, SupervisionRequest, SupervisionStep,
+    ThirdParty,
 };
 
 use crate::ThirdParties;
-use crate::rights::Rights;
-use crate::watch::Stage;
+use crate::rights::{Rights, domains_in};
+use crate::watch::{ThirdPartyStage, Watch};
 
 /// The time between the feature code and the call back. A phone with one line is busy until the code's call is over.
 const CALL_BACK_DELAY: Duration = Duration::from_secs(1);
@@ -31,20 +32,12 @@ impl ThirdParties {
         cx: &mut dyn ServiceContext,
         call: ServedCall<'_>,
         request: &SupervisionRequest,
-    ) -> Controlled {
+    ) -> ControlOutcome {
         let by = name_of(call, &request.by);
-        let outcome = check_requester(cx, call, &request.by).and_then(|()| match &request.action {
-            SupervisionAction::Invite { to, mode } => {
-                self.invite(cx, call, request, to, *mode).map(Some)
-            }
-            SupervisionAction::SetMode(mode) => {
-                self.set_mode(cx, call, request.side, *mode, &by).map(|()| None)
-            }
-            SupervisionAction::Dismiss => self.dismiss(cx, call, &by).map(|()| None),
-        });
+        let outcome = self.carry_out(cx, call, request, &by);
         let (step, party, reason) = match (&outcome, &request.action) {
             // The entry follows when the change takes effect.
-            (Ok(None), _) => return Controlled { result: Ok(()), commands: Vec::new() },
+            (Ok(None), _) => return ControlOutcome { result: Ok(()), commands: Vec::new() },
             (Ok(Some(order)), _) => (SupervisionStep::Invited, order.to.clone(), None),
             (Err(obstacle), SupervisionAction::Invite { to, .. }) => {
                 let to = if UserSettings::is_target(to) { &**to } else { "" };
@@ -57,7 +50,17 @@ impl ThirdParties {
             }
         };
         let entry = Box::new(SupervisionEntry { at_ms: cx.unix_ms(), step, party, by, reason });
-        if !matches!(request.by, Requester::Application(_)) {
+        let needs_audit = match request.by {
+            Requester::Application(_) | Requester::Tenant(_) => false,
+            Requester::Supervisor { .. } => true,
+            // A bot that repeats a refused message in a loop must not flood the audit log.
+            Requester::Bot(_) => {
+                let supervision = call.billing().supervision.as_ref();
+                step != SupervisionStep::Refused
+                    || supervision.is_none_or(|it| it.has_room_for(step))
+            }
+        };
+        if needs_audit {
             cx.raise(Event::Supervision { call: Some(call.id()), entry: entry.clone() });
         }
         let mut commands =
@@ -65,7 +68,33 @@ impl ThirdParties {
         let result = outcome.map(|order| {
             commands.extend(order.map(|it| ShardCommand::CallFromRoom(call.key(), Box::new(it))));
         });
-        Controlled { result, commands }
+        ControlOutcome { result, commands }
+    }
+
+    /// Returns the call to make, for an invitation.
+    fn carry_out(
+        &mut self,
+        cx: &mut dyn ServiceContext,
+        call: ServedCall<'_>,
+        request: &SupervisionRequest,
+        by: &Arc<str>,
+    ) -> Result<Option<RoomCall>, Obstacle> {
+        check_requester(cx, call, &request.by)?;
+        if let SupervisionAction::Invite { to, mode } = &request.action {
+            return self.invite(cx, call, request, to, *mode).map(Some);
+        }
+        let watch = self.watches.get_mut(&call.id()).filter(|watch| {
+            matches!(watch.stage, ThirdPartyStage::Ringing | ThirdPartyStage::Connected)
+                && may_change(inviter_of(&request.by), watch.third_party.inviter)
+        });
+        let watch = watch.ok_or(SupervisionRefusal::NoThirdParty)?;
+        match request.action {
+            SupervisionAction::SetMode(mode) => set_mode(cx, call, watch, request.side, mode, by)?,
+            SupervisionAction::Dismiss | SupervisionAction::Invite { .. } => watch.dismiss(by),
+        }
+        cx.revisit(call.id());
+        cx.revisit(watch.own.id());
+        Ok(None)
     }
 
     fn invite(
@@ -77,101 +106,100 @@ impl ThirdParties {
         mode: SupervisionMode,
     ) -> Result<RoomCall, Obstacle> {
         let policy = cx.config().calls.supervision.as_ref().ok_or(SupervisionRefusal::Disabled)?;
-        let side = match &request.by {
-            Requester::Supervisor { user, of } => supervised_side(cx, call, user, of)?,
-            Requester::Bot(side) => *side,
-            Requester::Application(_) => match request.side.or_else(|| agent_side(call)) {
-                Some(side) => side,
-                None if mode == SupervisionMode::Whisper => {
-                    return Err(SupervisionRefusal::NoSide.into());
-                }
-                None => Side::B,
-            },
+        let inviter = inviter_of(&request.by);
+        let coached = match &request.by {
+            Requester::Supervisor { user, of } => Some(supervised_side(cx, call, user, of)?),
+            Requester::Bot(side) => Some(*side),
+            Requester::Application(_) | Requester::Tenant(_) => {
+                request.side.or_else(|| agent_side(call))
+            }
         };
+        if coached.is_none() && mode == SupervisionMode::Whisper {
+            return Err(SupervisionRefusal::NoSide.into());
+        }
+        let side = coached.unwrap_or(Side::B);
         check_call(cx, call)?;
         if self.watches.contains_key(&call.id()) {
             return Err(SupervisionRefusal::Occupied.into());
         }
         let (party, is_user) = address_of(cx, call, side, to).ok_or(Obstacle::Target)?;
-        if !Rights::shares_tenant(cx, call, &party) {
+        // In a call between two tenants, a user joins only the side of its own.
+        let host = call.leg(side).and_then(|leg| leg.user()).map(UserId::domain);
+        if !Rights::shares_tenant(cx, &party, host.into_iter())
+            || !Rights::shares_tenant(cx, &party, domains_in(call))
+        {
             return Err(SupervisionRefusal::OtherTenant.into());
         }
         // A user's own phones cost the call's parties nothing. A bot reaches only those whom its routes allow.
-        let owner = match request.by {
-            Requester::Supervisor { .. } => RoomCallOwner::Callee,
-            Requester::Application(_) if is_user => RoomCallOwner::Callee,
-            Requester::Application(_) | Requester::Bot(_) => RoomCallOwner::Side,
+        let owner = match inviter {
+            Inviter::Supervisor => RoomCallOwner::Callee,
+            Inviter::Operator | Inviter::Tenant if is_user => RoomCallOwner::Callee,
+            Inviter::Operator | Inviter::Tenant | Inviter::Bot => RoomCallOwner::Side,
         };
-        let needs_rights = matches!(request.by, Requester::Supervisor { .. });
-        // Without a side, a later whisper must name one.
-        let is_guessed = matches!(request.by, Requester::Application(_))
-            && request.side.or_else(|| agent_side(call)).is_none();
-        let leg = call.leg(side).ok_or(Obstacle::NotUp)?;
-        let coached_tag = if is_guessed { "".into() } else { leg.dialog().local_tag.clone() };
+        // Without a tag, a later whisper must name its side.
+        let coached = coached.and_then(|side| call.leg(side));
+        let coached_tag = coached.map(|leg| leg.dialog().local_tag.clone()).unwrap_or_default();
         Ok(RoomCall {
             to: party.clone(),
             side,
             owner,
             label: LABEL,
             ring: policy.ring,
-            delay: if needs_rights { CALL_BACK_DELAY } else { Duration::ZERO },
-            third_party: ThirdParty { call: call.id(), party, mode, coached_tag, needs_rights },
+            delay: if inviter == Inviter::Supervisor { CALL_BACK_DELAY } else { Duration::ZERO },
+            third_party: ThirdParty { call: call.id(), party, mode, coached_tag, inviter },
         })
     }
+}
 
-    fn set_mode(
-        &mut self,
-        cx: &mut dyn ServiceContext,
-        call: ServedCall<'_>,
-        side: Option<Side>,
-        mode: SupervisionMode,
-        by: &Arc<str>,
-    ) -> Result<(), Obstacle> {
-        let watch = self.watches.get_mut(&call.id());
-        let watch = watch.filter(|watch| matches!(watch.stage, Stage::Ringing | Stage::Connected));
-        let watch = watch.ok_or(SupervisionRefusal::NoThirdParty)?;
-        let coached = side.or_else(|| watch.coached_side(call)).or_else(|| agent_side(call));
-        if watch.third_party.needs_rights {
-            let rights = Rights::of(cx, call, &watch.third_party.party);
-            let allows = |rights: Rights| {
-                let is_covered = coached.is_some_and(|side| rights.covers(side));
-                mode <= rights.highest_mode && (mode != SupervisionMode::Whisper || is_covered)
-            };
-            if !rights.is_some_and(allows) {
-                return Err(SupervisionRefusal::NoRight.into());
-            }
+fn set_mode(
+    cx: &dyn ServiceContext,
+    call: ServedCall<'_>,
+    watch: &mut Watch,
+    side: Option<Side>,
+    mode: SupervisionMode,
+    by: &Arc<str>,
+) -> Result<(), SupervisionRefusal> {
+    let coached = side.or_else(|| watch.coached_side(call)).or_else(|| agent_side(call));
+    if watch.third_party.inviter == Inviter::Supervisor {
+        let rights = Rights::of(cx, call, &watch.third_party.party);
+        let rights = rights.ok_or(SupervisionRefusal::NoRight)?;
+        let is_covered = coached.is_some_and(|side| rights.covers(side));
+        if mode > rights.highest_mode || (mode == SupervisionMode::Whisper && !is_covered) {
+            return Err(SupervisionRefusal::NoRight);
         }
-        match coached.and_then(|side| call.leg(side)) {
-            Some(leg) => watch.third_party.coached_tag = leg.dialog().local_tag.clone(),
-            None if mode == SupervisionMode::Whisper => {
-                return Err(SupervisionRefusal::NoSide.into());
-            }
-            None => {}
-        }
-        watch.set_mode(mode, by);
-        cx.revisit(call.id());
-        cx.revisit(watch.own.id());
-        Ok(())
     }
+    match coached.and_then(|side| call.leg(side)) {
+        Some(leg) => watch.third_party.coached_tag = leg.dialog().local_tag.clone(),
+        None if mode == SupervisionMode::Whisper => return Err(SupervisionRefusal::NoSide),
+        None => {}
+    }
+    watch.set_mode(mode, by);
+    Ok(())
+}
 
-    fn dismiss(
-        &mut self,
-        cx: &mut dyn ServiceContext,
-        call: ServedCall<'_>,
-        by: &Arc<str>,
-    ) -> Result<(), Obstacle> {
-        let watch = self.watches.get_mut(&call.id()).ok_or(SupervisionRefusal::NoThirdParty)?;
-        watch.dismiss(by);
-        cx.revisit(call.id());
-        cx.revisit(watch.own.id());
-        Ok(())
+fn inviter_of(requester: &Requester) -> Inviter {
+    match requester {
+        Requester::Application(_) => Inviter::Operator,
+        Requester::Tenant(_) => Inviter::Tenant,
+        Requester::Supervisor { .. } => Inviter::Supervisor,
+        Requester::Bot(_) => Inviter::Bot,
+    }
+}
+
+/// Whether a requester may change or dismiss a third party. Otherwise a bot could open the microphone of the
+/// operator who listens to it.
+fn may_change(requester: Inviter, inviter: Inviter) -> bool {
+    match requester {
+        Inviter::Operator => true,
+        Inviter::Tenant => inviter != Inviter::Operator,
+        Inviter::Supervisor | Inviter::Bot => inviter == requester,
     }
 }
 
 /// The name of a requester in the CDR and the audit log.
 fn name_of(call: ServedCall<'_>, requester: &Requester) -> Arc<str> {
     match requester {
-        Requester::Application(name) => name.clone(),
+        Requester::Application(name) | Requester::Tenant(name) => name.clone(),
         Requester::Supervisor { user, .. } => user.aor().into(),
         Requester::Bot(side) => {
             format!("bot {}", call.leg(*side).map_or("", |leg| &leg.trunk().name)).into()
@@ -209,6 +237,13 @@ fn check_call(cx: &dyn ServiceContext, call: ServedCall<'_>) -> Result<(), Obsta
     }
     if !Side::BOTH.into_iter().all(|side| call.is_present(side)) {
         return Err(Obstacle::Busy);
+    }
+    // An unanswered call could not follow the watched one to its next node.
+    if cx.is_moving(call.address_group()) {
+        return Err(Obstacle::Busy);
+    }
+    if !cx.has_room_for_mixing() {
+        return Err(SupervisionRefusal::Full.into());
     }
     if cx.is_emergency(call) {
         return Err(SupervisionRefusal::Emergency.into());
@@ -302,7 +337,7 @@ pub(crate) fn query_of_code(
     Some(Ok(PickupQuery { picker, domain, target: PickupTarget::Supervised(named) }))
 }
 
-/// Audits the feature code of a user that is no supervisor.
+/// Audits the feature code of a user that is not a supervisor.
 pub(crate) fn audit_refused_code(cx: &mut dyn ServiceContext, invite: IncomingInvite<'_>) {
     let Some((user, named)) = read_code(cx, invite) else { return };
     if is_supervisor(cx, &user) {
@@ -313,7 +348,7 @@ pub(crate) fn audit_refused_code(cx: &mut dyn ServiceContext, invite: IncomingIn
         step: SupervisionStep::Refused,
         party: user.aor().into(),
         by: user.aor().into(),
-        reason: Some(format!("the user is no supervisor, and has asked for {named}").into()),
+        reason: Some(format!("the user asked for {named}, but is not a supervisor").into()),
     };
     cx.raise(Event::Supervision { call: None, entry: Box::new(entry) });
 }

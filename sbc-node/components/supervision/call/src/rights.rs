@@ -41,19 +41,35 @@ impl Rights {
         }
     }
 
-    /// Whether a party may be in a call as far as tenants go. A user needs a user of its own tenant in the call,
-    /// unless the call has no users. A number belongs to no tenant.
-    pub(crate) fn shares_tenant(
+    /// Whether a party may hear users of these `domains`: its own tenant must be among them, unless there are none.
+    /// A number belongs to no tenant.
+    pub(crate) fn shares_tenant<'d>(
         cx: &dyn ServiceContext,
-        call: ServedCall<'_>,
         party: &str,
+        domains: impl Iterator<Item = &'d str>,
     ) -> bool {
         let Some(registrar) = &cx.config().registrar else { return true };
         if !registrar.policy.tenants || !party.contains('@') {
             return true;
         }
         let party = UserId::new(party);
-        let mut users = Side::BOTH.into_iter().filter_map(|side| call.leg(side)?.user()).peekable();
-        users.peek().is_none() || users.any(|user| user.domain() == party.domain())
+        let mut domains = domains.peekable();
+        domains.peek().is_none() || domains.any(|domain| domain == party.domain())
     }
+
+    /// Whether a transfer has brought a user into the call whose tenant is none of the `former` ones. That tenant
+    /// has not asked for the third party.
+    pub(crate) fn enters_other_tenant(
+        cx: &dyn ServiceContext,
+        call: ServedCall<'_>,
+        former: &[Box<str>],
+    ) -> bool {
+        cx.config().registrar.as_ref().is_some_and(|registrar| registrar.policy.tenants)
+            && domains_in(call).any(|domain| former.iter().all(|known| **known != *domain))
+    }
+}
+
+/// The domains of the users, queues and park slots in a call.
+pub(crate) fn domains_in(call: ServedCall<'_>) -> impl Iterator<Item = &str> {
+    Side::BOTH.into_iter().filter_map(move |side| Some(call.leg(side)?.user()?.domain()))
 }

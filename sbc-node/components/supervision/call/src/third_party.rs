@@ -5,7 +5,7 @@ use sbc_contract::media::Side;
 use sbc_contract::{EndedBy, SupervisionMode, SupervisionStep, ThirdParty};
 
 use crate::ThirdParties;
-use crate::watch::{BY_SBC, Stage, Watch, Watched, tone};
+use crate::watch::{BY_SBC, ThirdPartyStage, Watch, WatchedCall, tone};
 
 /// The waiting room hangs up.
 const HANG_UP: Command = Command::HangUp { by: EndedBy::Caller, reason: None };
@@ -38,7 +38,8 @@ impl ThirdParties {
         call: ServedCall<'_>,
         recorded: &ThirdParty,
     ) -> bool {
-        let has_other = |watch: &Watch| !matches!(watch.stage, Stage::Left | Stage::Moved);
+        let has_other =
+            |watch: &Watch| !matches!(watch.stage, ThirdPartyStage::Left | ThirdPartyStage::Moved);
         if self.watches.get(&recorded.call).is_some_and(has_other) {
             return false;
         }
@@ -60,11 +61,12 @@ impl ThirdParties {
             return;
         };
         self.watched_by.remove(&call.id());
-        watch.stage = if cx.may_have_moved(call) { Stage::Moved } else { Stage::Left };
-        if matches!(watch.watched, Watched::Here(_)) {
+        watch.stage =
+            if cx.may_have_moved(call) { ThirdPartyStage::Moved } else { ThirdPartyStage::Left };
+        if matches!(watch.watched, WatchedCall::Here(_)) {
             return cx.revisit(watched);
         }
-        if watch.stage == Stage::Left {
+        if watch.stage == ThirdPartyStage::Left {
             // The watched call has no CDR left to take this entry.
             watch.log(cx, SupervisionStep::Left, BY_SBC.into(), None);
         }
@@ -81,12 +83,12 @@ impl Watch {
     ) -> Vec<Command> {
         let mut commands = Vec::new();
         match self.watched {
-            _ if self.stage == Stage::Dismissed => return vec![HANG_UP],
-            Watched::Here(_) => {}
-            Watched::Expected(until) | Watched::Transferred(until) if cx.now() < until => {
+            _ if self.stage == ThirdPartyStage::Dismissed => return vec![HANG_UP],
+            WatchedCall::Here(_) => {}
+            WatchedCall::Expected(until) | WatchedCall::Transferred(until) if cx.now() < until => {
                 commands.push(Command::WakeAt(until));
             }
-            Watched::Expected(_) | Watched::Transferred(_) | Watched::Ended => {
+            WatchedCall::Expected(_) | WatchedCall::Transferred(_) | WatchedCall::Ended => {
                 return vec![HANG_UP];
             }
         }
@@ -96,8 +98,8 @@ impl Watch {
         if call.progress() != Progress::Up {
             return commands;
         }
-        if self.stage == Stage::Ringing {
-            self.stage = Stage::Connected;
+        if self.stage == ThirdPartyStage::Ringing {
+            self.stage = ThirdPartyStage::Connected;
             commands.push(Command::Mix(Side::B, Some(self.mixing_of_third_party())));
             commands.push(Command::Listen(Side::B));
             cx.revisit(self.third_party.call);

@@ -19,8 +19,8 @@ pub(crate) struct Watch {
     pub(crate) own: CallKey,
     /// The state that the record of that call shall have.
     pub(crate) third_party: ThirdParty,
-    pub(crate) stage: Stage,
-    pub(crate) watched: Watched,
+    pub(crate) stage: ThirdPartyStage,
+    pub(crate) watched: WatchedCall,
     /// The mode that the third party has asked for by a DTMF digit, until the rights are checked.
     pub(crate) asked_by_key: Option<SupervisionMode>,
     /// The mode that the watched call knows: its CDR lists it, and its sides have heard any tone.
@@ -29,11 +29,15 @@ pub(crate) struct Watch {
     pub(crate) changed_by: Option<Arc<str>>,
     /// The third party has heard the tone which says that both sides hear it.
     pub(crate) knows_it_has_joined: bool,
+    /// The sides that have yet to hear a tone, because they hear a prompt.
+    pub(crate) owed_tones: Vec<Side>,
+    /// The domains of the users in a call that has been transferred.
+    pub(crate) former_domains: Vec<Box<str>>,
 }
 
 /// The progress of the call to the third party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum ThirdPartyStage {
     Ringing,
     Connected,
     /// Nothing is mixed any more, and the call ends at its next event.
@@ -46,7 +50,7 @@ pub(crate) enum Stage {
 
 /// The whereabouts of the watched call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Watched {
+pub(crate) enum WatchedCall {
     Here(CallKey),
     /// It may come from another node until this time.
     Expected(Instant),
@@ -60,12 +64,14 @@ impl Watch {
         Watch {
             own,
             third_party,
-            stage: Stage::Ringing,
-            watched: Watched::Expected(now + TAKEOVER_WAIT),
+            stage: ThirdPartyStage::Ringing,
+            watched: WatchedCall::Expected(now + TAKEOVER_WAIT),
             asked_by_key: None,
             announced: None,
             changed_by: None,
             knows_it_has_joined: false,
+            owed_tones: Vec::new(),
+            former_domains: Vec::new(),
         }
     }
 
@@ -90,7 +96,7 @@ impl Watch {
 
     /// The mixing of a side of the watched call. No other code lets a side hear the third party.
     pub(crate) fn mixing_of(&self, call: ServedCall<'_>, side: Side) -> Option<Mixing> {
-        if self.stage != Stage::Connected {
+        if self.stage != ThirdPartyStage::Connected {
             return None;
         }
         let mode = self.third_party.mode;
@@ -123,8 +129,8 @@ impl Watch {
 
     /// Ends the mixing at the next event of the watched call, and the third party's call at its own.
     pub(crate) fn dismiss(&mut self, by: &Arc<str>) {
-        if matches!(self.stage, Stage::Ringing | Stage::Connected) {
-            self.stage = Stage::Dismissed;
+        if matches!(self.stage, ThirdPartyStage::Ringing | ThirdPartyStage::Connected) {
+            self.stage = ThirdPartyStage::Dismissed;
             self.changed_by = Some(by.clone());
         }
     }
@@ -145,7 +151,7 @@ impl Watch {
     }
 }
 
-/// The tone that tells a party about a change. It would end a prompt, so a side that hears one gets no tone.
+/// The tone that tells a party about a change. `None` while the side hears a prompt, which the tone would end.
 pub(crate) fn tone(cx: &dyn ServiceContext, call: ServedCall<'_>, side: Side) -> Option<Command> {
     let sound = TrunkConfig::WARNING_TONE.into();
     let play = Play { sound, began_ms: cx.unix_ms(), repeat: false, mode: PlayMode::Replace };

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use sbc_b2bua::service::{Command, Progress, ServedCall, ServiceContext};
 use sbc_contract::media::Side;
-use sbc_contract::{SupervisionMode, SupervisionRefusal, SupervisionStep};
+use sbc_contract::{Inviter, SupervisionMode, SupervisionRefusal, SupervisionStep};
 
 use crate::ThirdParties;
-use crate::rights::Rights;
-use crate::watch::{BY_SBC, Stage, TAKEOVER_WAIT, Watch, Watched, tone};
+use crate::rights::{Rights, domains_in};
+use crate::watch::{BY_SBC, TAKEOVER_WAIT, ThirdPartyStage, Watch, WatchedCall, tone};
 
 /// The call that continues a transferred one begins at once. None follows a consultation call.
 const TRANSFER_WAIT: Duration = Duration::from_secs(1);
@@ -28,17 +28,17 @@ impl ThirdParties {
         let Some(watch) = self.watches.get_mut(&call.id()) else { return Vec::new() };
         let before = (watch.stage, watch.watched, watch.third_party.clone());
         let commands = match (call.progress(), watch.watched) {
-            (Progress::Up, Watched::Here(_) | Watched::Expected(_)) => {
-                watch.watched = Watched::Here(call.key());
+            (Progress::Up, WatchedCall::Here(_) | WatchedCall::Expected(_)) => {
+                watch.watched = WatchedCall::Here(call.key());
                 watch.serve_watched(cx, call)
             }
-            (Progress::Ending, Watched::Here(key)) if key == call.key() => {
+            (Progress::Ending, WatchedCall::Here(key)) if key == call.key() => {
                 watch.note_end(cx, call);
                 Vec::new()
             }
             (_, _) => return Vec::new(),
         };
-        if matches!(watch.stage, Stage::Left | Stage::Moved) {
+        if matches!(watch.stage, ThirdPartyStage::Left | ThirdPartyStage::Moved) {
             self.watches.remove(&call.id());
         } else if before != (watch.stage, watch.watched, watch.third_party.clone()) {
             cx.revisit(watch.own.id());
@@ -49,7 +49,7 @@ impl ThirdParties {
     /// Moves a watch to the call that continues the watched one, once that call has both of its parties.
     fn follow_transfer(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) {
         let Some(former) = call.billing().transfer_of else { return };
-        let is_transferred = |watch: &Watch| matches!(watch.watched, Watched::Transferred(_));
+        let is_transferred = |watch: &Watch| matches!(watch.watched, WatchedCall::Transferred(_));
         if !self.watches.get(&former).is_some_and(is_transferred)
             || call.progress() != Progress::Up
             || !Side::BOTH.into_iter().all(|side| call.is_present(side))
@@ -58,9 +58,12 @@ impl ThirdParties {
         }
         let Some(mut watch) = self.watches.remove(&former) else { return };
         watch.third_party.call = call.id();
-        watch.watched = Watched::Here(call.key());
+        watch.watched = WatchedCall::Here(call.key());
         // The new call has a CDR of its own, and its new party has heard no tone.
         watch.announced = None;
+        if Rights::enters_other_tenant(cx, call, &watch.former_domains) {
+            watch.dismiss(&BY_SBC.into());
+        }
         self.watched_by.insert(watch.own.id(), call.id());
         cx.revisit(watch.own.id());
         self.watches.insert(call.id(), watch);
@@ -75,11 +78,13 @@ impl Watch {
                 self.third_party.mode = SupervisionMode::Listen;
             }
             self.changed_by = Some(BY_SBC.into());
-            Watched::Transferred(cx.now() + TRANSFER_WAIT)
+            let own = self.third_party.party.rsplit_once('@').map(|(_, domain)| domain);
+            self.former_domains = domains_in(call).chain(own).map(Into::into).collect();
+            WatchedCall::Transferred(cx.now() + TRANSFER_WAIT)
         } else if cx.may_have_moved(call) {
-            Watched::Expected(cx.now() + TAKEOVER_WAIT)
+            WatchedCall::Expected(cx.now() + TAKEOVER_WAIT)
         } else {
-            Watched::Ended
+            WatchedCall::Ended
         };
     }
 
@@ -91,12 +96,20 @@ impl Watch {
             commands.extend(self.take_key(cx, call, mode));
         }
         match self.stage {
-            Stage::Connected => commands.extend(self.announce(cx, call)),
-            Stage::Left => {
+            ThirdPartyStage::Connected => {
+                commands.extend(self.announce(cx));
+                for side in std::mem::take(&mut self.owed_tones) {
+                    match tone(cx, call, side) {
+                        Some(play) => commands.push(play),
+                        None => self.owed_tones.push(side),
+                    }
+                }
+            }
+            ThirdPartyStage::Left => {
                 let by = self.changed_by.take().unwrap_or_else(|| self.third_party.party.clone());
                 commands.push(self.log(cx, SupervisionStep::Left, by, None));
             }
-            Stage::Ringing | Stage::Dismissed | Stage::Moved => {}
+            ThirdPartyStage::Ringing | ThirdPartyStage::Dismissed | ThirdPartyStage::Moved => {}
         }
         for side in Side::BOTH {
             let mixing = self.mixing_of(call, side);
@@ -113,8 +126,8 @@ impl Watch {
         if cx.config().calls.supervision.is_none() || cx.is_emergency(call) {
             return self.dismiss(&by_sbc());
         }
-        if !self.third_party.needs_rights {
-            if !Rights::shares_tenant(cx, call, &self.third_party.party) {
+        if self.third_party.inviter != Inviter::Supervisor {
+            if !Rights::shares_tenant(cx, &self.third_party.party, domains_in(call)) {
                 self.dismiss(&by_sbc());
             }
             return;
@@ -139,7 +152,7 @@ impl Watch {
         let party = self.third_party.party.clone();
         // The digits of a party that supervises nobody here are no requests. It may be a menu, or a caller's friend.
         let rights = Rights::of(cx, call, &party)?;
-        if mode == self.third_party.mode || self.stage != Stage::Connected {
+        if mode == self.third_party.mode || self.stage != ThirdPartyStage::Connected {
             return None;
         }
         let refusal = match rights.side_to_coach(self.coached_side(call)) {
@@ -156,21 +169,20 @@ impl Watch {
         Some(self.log(cx, SupervisionStep::Refused, party, Some(refusal.to_string())))
     }
 
-    /// Logs a new mode, and tells the two sides about it if the policy says so.
-    fn announce(&mut self, cx: &mut dyn ServiceContext, call: ServedCall<'_>) -> Vec<Command> {
+    /// Logs a new mode, and decides whether the two sides hear a tone for it.
+    fn announce(&mut self, cx: &mut dyn ServiceContext) -> Option<Command> {
         let mode = self.third_party.mode;
         let by = self.changed_by.take();
         let former = self.announced.replace(mode);
         if former == Some(mode) && by.is_none() {
-            return Vec::new();
+            return None;
         }
         let by = by.unwrap_or_else(|| self.third_party.party.clone());
-        let mut commands = vec![self.log(cx, SupervisionStep::Connected(mode), by, None)];
         let policy = cx.config().calls.supervision.as_deref();
         let begins = former.is_none() && policy.is_some_and(|policy| policy.always_plays_tone);
         if begins || (mode == SupervisionMode::Join && former != Some(mode)) {
-            commands.extend(Side::BOTH.into_iter().filter_map(|side| tone(cx, call, side)));
+            self.owed_tones = Side::BOTH.to_vec();
         }
-        commands
+        Some(self.log(cx, SupervisionStep::Connected(mode), by, None))
     }
 }

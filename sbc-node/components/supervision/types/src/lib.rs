@@ -90,7 +90,7 @@ pub enum SupervisionRefusal {
     NoConversation,
     #[error("name the side that is to hear the whisper")]
     NoSide,
-    #[error("the node takes no more calls at the moment")]
+    #[error("the node has no capacity for a further call and its mixing")]
     Full,
 }
 
@@ -108,12 +108,12 @@ pub struct SupervisionPolicy {
     /// The domains whose own accounts and tokens may do so.
     pub tenants: Vec<Box<str>>,
     /// By their main addresses of record.
-    pub supervisors: BTreeMap<Box<str>, Supervisor>,
+    pub supervisors: BTreeMap<Box<str>, SupervisorRights>,
 }
 
 /// The rights of a user that supervises others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Supervisor {
+pub struct SupervisorRights {
     /// The addresses of users and queues in the supervisor's own domain.
     pub supervises: Vec<Box<str>>,
     pub highest_mode: SupervisionMode,

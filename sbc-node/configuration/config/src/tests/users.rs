@@ -263,3 +263,27 @@ fn a_limit_that_names_an_alias_counts_the_calls_of_its_user() {
     };
     assert!(names.iter().any(|name| &**name == "100@example.com"), "{names:?}");
 }
+
+#[test]
+fn problems_of_the_registrar_have_their_line() {
+    let lines = |text: &str| format!("{MINIMAL}{text}").lines().count();
+    let text = "\n[[user]]\nname = \"a\"\n";
+    let at = lines(text) - 1;
+    assert_eq!(
+        problems_in(&format!("{MINIMAL}{text}")),
+        [format!("line {at}: there are users and no [registrar]")]
+    );
+    let text = format!(
+        "{PHONES}algorithms = [\"MD4\"]\nservice-route = [\"sip:x\"]\n\
+         [[user]]\nname = \"alice\"\nha1-md5 = \"zz\"\naliases = [\"x@elsewhere\"]\n"
+    );
+    let end = lines(&text);
+    let problems = problems_in(&format!("{MINIMAL}{text}"));
+    let expected = [
+        format!("line {}: algorithms are \"SHA-256\" and \"MD5\"", end - 5),
+        format!("line {}: a route looks like \"<sip:host;lr>\"", end - 4),
+        format!("line {}: an HA1 of this kind has 32 hexadecimal digits", end - 1),
+        format!("line {end}: \"x@elsewhere\" is not of a domain served for this user"),
+    ];
+    assert_eq!(problems, expected);
+}

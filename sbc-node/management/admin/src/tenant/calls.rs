@@ -130,6 +130,7 @@ impl Share {
             unheard_sides: row.unheard_sides,
             // The queue that has called a user may be another tenant's.
             queue: row.queue.filter(|it| it.wait_ms.is_some() && self.callee == Party::Own),
+            third_party: row.third_party.filter(|it| !it.is_of_operator && !self.is_shared),
             ..Default::default()
         }
     }

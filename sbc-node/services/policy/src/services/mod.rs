@@ -226,9 +226,10 @@ impl Services {
             ServiceQuery::Screen(subject) => Reply::Screened(set.screen(subject).await),
             ServiceQuery::LookUp(look_up) => Reply::Found(set.find(look_up).await),
             // The node gives these to another component, if it has one.
-            ServiceQuery::Credit(_) | ServiceQuery::CreditUnused(_) | ServiceQuery::Line(_) => {
-                query.unanswered()
-            }
+            ServiceQuery::Credit(_)
+            | ServiceQuery::CreditUnused(_)
+            | ServiceQuery::Line(_)
+            | ServiceQuery::Chat(_) => query.unanswered(),
             ServiceQuery::Push(wake) => Reply::Pushed(match &set.push {
                 Some(push) => push.wake(wake).await,
                 None => false,

@@ -13,7 +13,7 @@ use crate::charging_vector::ChargingVector;
 use crate::contract::{
     AttemptCause, Billing, CaptureContent, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep,
     ContextHeader, EndCause, EndedBy, QueueEntry, QueueOutcome, Refused, ReplicatedCall,
-    ReplicatedSetup, Supervision, SupervisionEntry, TAKEOVERS_MAX, ThirdParty, Written,
+    ReplicatedSetup, SupervisionEntry, TAKEOVERS_MAX, ThirdParty, Written,
 };
 use crate::media::Side;
 use crate::passport::Signature;
@@ -194,11 +194,14 @@ impl Facts {
         self.billing.supervision.get_or_insert_default().third_party = Some(third_party);
     }
 
-    pub(crate) fn third_party_stepped(&mut self, entry: SupervisionEntry) {
-        let entries = &mut self.billing.supervision.get_or_insert_default().entries;
-        if entries.len() < Supervision::ENTRIES_MAX {
-            entries.push(entry);
+    /// Returns `false` if the CDR has no room for the entry.
+    pub(crate) fn third_party_stepped(&mut self, entry: SupervisionEntry) -> bool {
+        let supervision = self.billing.supervision.get_or_insert_default();
+        let has_room = supervision.has_room_for(entry.step);
+        if has_room {
+            supervision.entries.push(entry);
         }
+        has_room
     }
 
     pub(crate) fn signature_sent(&mut self, signature: Signature) {

@@ -132,6 +132,7 @@ impl CallTable {
                     dialer.release_phones(cx, by, *phones, &reply)
                 });
             }
+            (Some(Waiter::HeldText(held)), reply) => served::release_text(cx, &held, &reply),
             (Some(Waiter::HeldSubscription(by, asker, ask)), reply) => {
                 served::release_subscription(cx, by, asker, &ask, &reply);
             }

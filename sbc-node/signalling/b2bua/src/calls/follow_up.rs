@@ -101,7 +101,12 @@ impl Call {
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
+        let was_ending = matches!(self.phase, Phase::Ending(_));
         self.follow_services(cx);
+        // A service has ended the call. An unanswered call has no further event, at which the others would learn it.
+        if !was_ending && matches!(self.phase, Phase::Ending(_)) {
+            return self.follow_up(cx, hasher);
+        }
         if self.may_be_captured(cx) {
             self.follow_capture(cx, hasher);
         }

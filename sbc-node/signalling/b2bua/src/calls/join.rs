@@ -200,6 +200,10 @@ impl Call {
         if matches!(self.phase, Phase::Ending(_)) || self.media.holds_bye() {
             return Err(481);
         }
+        // The call to a third party has no other party that could be transferred.
+        if self.a.trunk.config.is_waiting_room() {
+            return Err(403);
+        }
         if self.phase.up().is_none() || self.view().is_in_transfer() {
             return Err(491);
         }

@@ -33,13 +33,15 @@ fn is_on_trunk(leg: &Leg) -> bool {
     leg.user.is_none() && !leg.trunk.config.is_waiting_room()
 }
 
-/// The `max-duration` of the trunk of the user that has dialled leg B, or has transferred a call to it.
+/// The `max-duration` of the trunk of the user that has dialled leg B, has transferred a call to it, or pays for
+/// it as a third party.
 fn payer_limit(cx: &Cx<'_>, billing: &Billing, a: &Leg) -> Option<Duration> {
     let payer = UserId::new(billing.user.as_deref()?);
     if a.user.as_ref() == Some(&payer) {
         return a.trunk.config.max_duration;
     }
-    if billing.transfer_of.is_none() || billing.is_offer() {
+    let is_sent_by_payer = billing.transfer_of.is_some() || billing.third_party().is_some();
+    if !is_sent_by_payer || billing.is_offer() {
         return None;
     }
     cx.env.routing.table().trunk_by_name(billing.user_trunk.as_deref()?)?.config.max_duration

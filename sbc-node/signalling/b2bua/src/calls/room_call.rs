@@ -25,10 +25,6 @@ impl CallTable {
         let delay = order.delay;
         let prepared = self.with(cx, beside, |call, cx| {
             let group = group_of(call.view());
-            // An unanswered call could not follow the other one to its next node.
-            if cx.env.node.groups.is_moving(group) {
-                return Err(Obstacle::Busy);
-            }
             let (referrer, _) = call.bridge().referrer(cx, order.side).ok_or(Obstacle::NotUp)?;
             PreparedRoomCall::new(cx, order, call.view(), referrer, group).ok_or(Obstacle::Target)
         });
@@ -36,6 +32,8 @@ impl CallTable {
         let id = new_call_id(cx);
         let key = self.insert(cx, id, |cx, key| Call::opened(prepared.open(cx, key), cx, key));
         let key = key.ok_or(full)?;
+        // The service learns of the call before its routing, which may already end it.
+        self.with(cx, key, |_, _| {});
         self.with_dialer(cx, key, |dialer, cx| {
             if delay.is_zero() {
                 dialer.try_next(cx);

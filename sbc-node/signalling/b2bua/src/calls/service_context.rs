@@ -9,6 +9,7 @@ use crate::call::{Attempt, CallKey, DialogRef, FORK_OVER, Setup, Step};
 use crate::call_id::CallId;
 use crate::contract::{Config, Event, WallClock, WatchReport};
 use crate::env::Cx;
+use crate::inbound::emergency::may_begin_call;
 use crate::inbound::permission::first_trunk;
 use crate::media::Side;
 use crate::presence::Presence;
@@ -53,6 +54,11 @@ impl ServiceContext for Cx<'_> {
     fn is_emergency(&self, call: ServedCall<'_>) -> bool {
         let call = call.0;
         call.callee().is_some_and(|b| outbound::is_emergency(self, call.facts, [call.a, b]))
+    }
+
+    fn has_room_for_mixing(&self) -> bool {
+        let calls = usize::try_from(self.env.stats.calls).unwrap_or(usize::MAX);
+        may_begin_call(self, calls, false) && self.anchor.can_transcode()
     }
 
     fn lacks_majority(&self) -> bool {

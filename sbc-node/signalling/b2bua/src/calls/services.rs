@@ -8,7 +8,7 @@ use crate::contract::{CdrBot, ComponentCommand, Control, EndedBy, Obstacle};
 use crate::env::{Cx, Deferred, ServiceId, new_call_id};
 use crate::media::Side;
 use crate::served;
-use crate::service::{self, Command, Controlled, Dial, RingTarget, ServedCall, ShardCommand};
+use crate::service::{self, Command, ControlOutcome, Dial, RingTarget, ServedCall, ShardCommand};
 use crate::setup::answered::ELSEWHERE;
 use crate::setup::callback::AgentCall;
 use crate::user_id::UserId;
@@ -17,9 +17,12 @@ use crate::view::CallViews;
 impl CallTable {
     /// Passes the command of a component to its service, and carries out the result.
     pub fn component_command(&mut self, cx: &mut Cx<'_>, command: ComponentCommand) {
-        // Any component may watch a dialog, also one without a service.
+        // Any component may watch a dialog or send a text, also one without a service.
         if let ComponentCommand::WatchDialog(tag) = command {
             return cx.env.watch_dialog(tag);
+        }
+        if let ComponentCommand::Text(text) = command {
+            return served::send_text(cx, text);
         }
         let find = |id: CallId| self.find(id).map(ServedCall);
         let taken = service::find_mut(cx, |service, cx| service.take_command(cx, &find, &command));
@@ -37,7 +40,7 @@ impl CallTable {
         control: &Control,
     ) -> Option<Result<(), Obstacle>> {
         let call = ServedCall(self.get(key)?);
-        let (by, Controlled { result, commands }) =
+        let (by, ControlOutcome { result, commands }) =
             service::find_mut(cx, |service, cx| service.control(cx, call, control))?;
         let carried_out = self.carry_out_all(cx, by, commands, None);
         Some(result.and(carried_out))
@@ -195,8 +198,9 @@ impl Call {
                 self.replica.outdate();
             }
             Command::LogThirdParty(entry) => {
-                self.facts.third_party_stepped(*entry);
-                self.replica.outdate();
+                if self.facts.third_party_stepped(*entry) {
+                    self.replica.outdate();
+                }
             }
             Command::HangUp { by, reason } => self.end(cx, by, None, reason),
             Command::TransferWaiting { to, target } => {

@@ -116,6 +116,8 @@ pub(crate) enum Waiter {
     HeldPhones(ServiceId, Box<PendingPhones>),
     /// A SUBSCRIBE waits for the same. Its response goes to this shard, with this id.
     HeldSubscription(ServiceId, (u32, ResolveId), Box<Ask>),
+    /// A MESSAGE that a service has taken, and the trunk of its sender.
+    HeldText(Box<(PendingRequest, Arc<Trunk>)>),
     /// Waits until the cluster has answered whether a limit has capacity.
     Admission(PendingAdmission),
     /// Waits for an external system that knows its user.
@@ -150,6 +152,7 @@ impl Waiter {
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
             | Waiter::HeldPhones(..)
+            | Waiter::HeldText(_)
             | Waiter::HeldSubscription(..)
             | Waiter::HeldInvite(..) => WaitsFor::Service,
             Waiter::Admission(_) => WaitsFor::Admission,
@@ -184,6 +187,7 @@ impl Waiter {
             }
             Waiter::Address(ResolveFor::Relay { .. } | ResolveFor::Subscription { .. })
             | Waiter::Candidate { .. }
+            | Waiter::HeldText(_)
             | Waiter::HeldSubscription(..)
             | Waiter::Admission(PendingAdmission::Invite(_) | PendingAdmission::Announcement(..))
             | Waiter::User(_)
@@ -214,6 +218,7 @@ impl Waiter {
             | Waiter::Failure { .. }
             | Waiter::HeldInvite(..)
             | Waiter::HeldPhones(..)
+            | Waiter::HeldText(_)
             | Waiter::HeldSubscription(..)
             | Waiter::Forwarder(..)
             | Waiter::Admission(

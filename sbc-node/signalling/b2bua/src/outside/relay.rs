@@ -551,7 +551,9 @@ fn planned(
         Initiation::Request
     };
     let plan = query.and_then(|query| by.route(cx, initiation, &query, &decision));
-    if served::takes(cx, incoming, sender, &request, &plan) {
+    if served::is_text_for_service(cx, incoming, sender, &plan)
+        || served::takes(cx, incoming, sender, &request, &plan)
+    {
         return Ok(None);
     }
     Ok(Some((request, by, plan?)))

@@ -69,6 +69,10 @@ impl CallRecording {
         call: CallView<'_>,
         b: Option<&Leg>,
     ) -> Option<RecordPolicy> {
+        // The watched call has the recording, which a whisper must stay out of.
+        if call.facts.billing().third_party().is_some() {
+            return None;
+        }
         self.demand_of_route(cx, &call.facts.billing().route);
         let trunks = [call.a].into_iter().chain(b).flat_map(|leg| &leg.trunk.config.record);
         let mut all = self.demanded.as_deref().into_iter().chain(trunks);

@@ -44,7 +44,11 @@ pub(super) fn addressee(
 }
 
 /// The address that the Request-URI names, and whether it is the target of a speed dial.
-fn named_by_uri(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<(String, bool)> {
+pub(super) fn named_by_uri(
+    cx: &Cx<'_>,
+    incoming: &Incoming<'_>,
+    sender: &Sender,
+) -> Option<(String, bool)> {
     let registrar = cx.users.registrar.as_ref()?;
     let policy = registrar.policy();
     let request = incoming.message;

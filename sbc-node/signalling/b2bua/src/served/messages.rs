@@ -91,18 +91,28 @@ fn crossing_headers(request: &Message, crossing: &Crossing<'_>) -> Box<str> {
 
 /// Stores a MESSAGE for a user of this shard, sends it to the phones that are awake, and wakes the others.
 pub(super) fn store(cx: &mut Cx<'_>, ask: &Ask, salt: u64) -> PresenceReply {
+    match &ask.envelope {
+        Some(envelope) => store_for(cx, &ask.aor, (&ask.message, envelope), salt),
+        None => PresenceReply::new(480, ""),
+    }
+}
+
+pub(super) fn store_for(
+    cx: &mut Cx<'_>,
+    aor: &str,
+    message: (&Message, &Envelope),
+    salt: u64,
+) -> PresenceReply {
     // A group, a queue or a slot never registers.
-    if cx.is_service_address(&ask.aor) {
+    if cx.is_service_address(aor) {
         return PresenceReply::new(480, "");
     }
-    let (Some(presence), Some(envelope)) = (&mut cx.users.presence, &ask.envelope) else {
-        return PresenceReply::new(480, "");
-    };
-    let answer = presence.keep(cx.now, &ask.aor, (&ask.message, envelope), None, salt);
+    let Some(presence) = &mut cx.users.presence else { return PresenceReply::new(480, "") };
+    let answer = presence.keep(cx.now, aor, message, None, salt);
     if answer.status >= 300 {
         return answer;
     }
-    let aor: Arc<str> = Arc::from(&*ask.aor);
+    let aor: Arc<str> = Arc::from(aor);
     for contact in address(cx, &aor) {
         match contact.push {
             Some(target) => push::wake_for_message(cx, &aor, *target),
@@ -162,7 +172,7 @@ fn address(cx: &mut Cx<'_>, aor: &Arc<str>) -> Vec<LocatedContact> {
 }
 
 /// The contacts of a user that take messages, awake or not.
-fn contacts(cx: &Cx<'_>, aor: &str) -> Vec<LocatedContact> {
+pub(super) fn contacts(cx: &Cx<'_>, aor: &str) -> Vec<LocatedContact> {
     let Some(registrar) = &cx.users.registrar else { return Vec::new() };
     registrar.locate_aor(cx.now, aor, &Method::Message, &Device::Any)
 }

@@ -26,6 +26,7 @@ mod push;
 mod requests;
 mod roaming;
 mod services;
+mod texts;
 
 use super::call::Recipient;
 use super::env::{Cx, Sent, users_trunk};
@@ -45,6 +46,7 @@ pub use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub use roaming::phone_arrived;
 pub(crate) use services::release_subscription;
 pub use services::serve;
+pub(crate) use texts::{is_text_for_service, release_text, send_text};
 
 /// Sends an update to the shard that owns a user.
 pub fn send_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {

@@ -78,7 +78,7 @@ pub enum ShardCommand {
     Dial(Box<Dial>),
     /// Ends a call that [`ShardCommand::Dial`] has begun. A phone that still rings lists no missed call.
     WithdrawDial(CallKey),
-    /// Begins a call that stays with this one: on its shard, and in a takeover.
+    /// Begins a call on the shard of this one, and at its floating addresses if it has any.
     CallFromRoom(CallKey, Box<RoomCall>),
     /// Keeps a bot's report for the CDR. This is no event of the call, so it causes no write of its record.
     SetBotRecord(CallKey, Box<CdrBot>),
@@ -125,7 +125,7 @@ pub enum RoomCallOwner {
 
 /// The answer of a service to an application's command.
 #[derive(Debug)]
-pub struct Controlled {
+pub struct ControlOutcome {
     pub result: Result<(), Obstacle>,
     /// They are carried out after a refusal too.
     pub commands: Vec<ShardCommand>,
@@ -160,4 +160,13 @@ pub enum SubscriptionStep {
     /// The request waits for the reply to this query.
     Wait(ServiceQuery),
     Reject(PresenceReply),
+}
+
+/// The decision of a service about a MESSAGE for one of its addresses.
+#[derive(Debug)]
+pub enum TextStep {
+    /// The response waits for the reply to this query.
+    Wait(Box<ServiceQuery>),
+    /// The status and the reason phrase.
+    Respond(u16, &'static str),
 }

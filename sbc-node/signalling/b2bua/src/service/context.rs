@@ -31,6 +31,8 @@ pub trait ServiceContext {
     fn revisit(&mut self, call: CallId);
     /// Whether an emergency service is a party of the call.
     fn is_emergency(&self, call: ServedCall<'_>) -> bool;
+    /// Whether this node takes a further call, and its workers have the time to mix audio for it.
+    fn has_room_for_mixing(&self) -> bool;
 
     /// Whether no majority of the cluster confirms this node, so that it cannot write rows.
     fn lacks_majority(&self) -> bool;

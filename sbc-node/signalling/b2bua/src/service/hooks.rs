@@ -1,11 +1,13 @@
 //! The trait of a service: the points at which the B2BUA informs or asks it.
 
 use super::command::{
-    Command, Confirmation, Consultation, Controlled, Destination, Rejection, ShardCommand,
-    SubscriptionStep,
+    Command, Confirmation, Consultation, ControlOutcome, Destination, Rejection, ShardCommand,
+    SubscriptionStep, TextStep,
 };
 use super::context::ServiceContext;
-use super::view::{CallToService, IncomingInvite, OutgoingInvite, ServedCall, ServedLeg};
+use super::view::{
+    CallToService, IncomingInvite, IncomingText, OutgoingInvite, ServedCall, ServedLeg,
+};
 use crate::call::CallKey;
 use crate::call_id::CallId;
 use crate::consult::{Reply, ServiceQuery};
@@ -55,7 +57,7 @@ pub trait CallService: Send {
         cx: &mut dyn ServiceContext,
         call: ServedCall<'_>,
         control: &Control,
-    ) -> Option<Controlled> {
+    ) -> Option<ControlOutcome> {
         None
     }
 
@@ -265,6 +267,16 @@ pub trait CallService: Send {
         request: &Message,
         aor: &str,
     ) -> Option<Box<str>> {
+        None
+    }
+
+    /// Takes a phone's MESSAGE whose addressee belongs to this service.
+    fn take_text(&self, cx: &dyn ServiceContext, text: IncomingText<'_>) -> Option<TextStep> {
+        None
+    }
+
+    /// The status and the reason phrase for a MESSAGE that has waited. `None` if the reply is for another service.
+    fn text_reply(&self, reply: &Reply) -> Option<(u16, &'static str)> {
         None
     }
 

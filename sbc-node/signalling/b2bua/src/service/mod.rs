@@ -28,16 +28,16 @@ mod list;
 mod view;
 
 pub use command::{
-    Command, Confirmation, Consultation, Controlled, Destination, Dial, Rejection, RingTarget,
-    RoomCall, RoomCallOwner, ShardCommand, SubscriptionStep,
+    Command, Confirmation, Consultation, ControlOutcome, Destination, Dial, Rejection, RingTarget,
+    RoomCall, RoomCallOwner, ShardCommand, SubscriptionStep, TextStep,
 };
 pub use context::ServiceContext;
 pub use hooks::{AdoptedRecord, CallService, FindCall};
 pub use list::{are_idle, bindings_changed, configure, install, phone_registered};
 pub(crate) use list::{each, each_of_calls, find, find_mut, find_of_calls, follow_calls, with};
 pub use view::{
-    CallToService, IncomingInvite, OutgoingInvite, ServedCall, ServedLeg, contact_of, sdp_of,
-    uri_in,
+    CallToService, IncomingInvite, IncomingText, OutgoingInvite, ServedCall, ServedLeg, contact_of,
+    sdp_of, uri_in,
 };
 
 pub use crate::accounts::{Accounts, claimed_numbers};

@@ -276,6 +276,16 @@ impl<'a> IncomingInvite<'a> {
     }
 }
 
+/// A MESSAGE of a phone outside any dialog.
+#[derive(Clone, Copy)]
+pub struct IncomingText<'a> {
+    /// `None` if the registrar has passwords, and the phone has not proved its own.
+    pub sender: Option<&'a UserId>,
+    /// The address that the Request-URI names in the sender's tenant.
+    pub to: &'a UserId,
+    pub message: &'a Message,
+}
+
 /// A call whose INVITE to a target is about to leave.
 #[derive(Clone, Copy)]
 pub struct OutgoingInvite<'a> {

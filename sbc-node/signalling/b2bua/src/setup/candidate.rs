@@ -170,7 +170,7 @@ impl Candidate {
                 self.scripted(cx, result, calls)
             }
             (Reply::Found(_), None)
-            | (Reply::Pushed(_) | Reply::Credited(_) | Reply::Line(_), _) => None,
+            | (Reply::Pushed(_) | Reply::Credited(_) | Reply::Line(_) | Reply::Chat(_), _) => None,
         }
     }
 

@@ -54,7 +54,7 @@ pub(crate) struct PreparedRoomCall {
 
 impl PreparedRoomCall {
     /// `referrer` is the party on the order's side of the call `beside`, as the owner of a call. The new call gets
-    /// the `hint` and the address `group` of that call, so that both stay on one shard of one node.
+    /// the `hint` and the address `group` of that call, so that both have one shard, and move with one address.
     pub(crate) fn new(
         cx: &mut Cx<'_>,
         order: RoomCall,

@@ -22,6 +22,7 @@ pub fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRequest> 
         | Waiter::Failure { .. }
         | Waiter::HeldInvite(..)
         | Waiter::HeldPhones(..)
+        | Waiter::HeldText(_)
         | Waiter::HeldSubscription(..)
         | Waiter::Pickup(_)
         | Waiter::User(_)

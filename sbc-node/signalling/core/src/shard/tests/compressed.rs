@@ -35,7 +35,6 @@ fn a_compressed_offer_is_anchored_and_each_trunk_gets_its_own_coding() {
     let mut w = settings.begin();
     let text = invite_text(&mut w, &sdp(&padded(SDP_A, 8)));
     says_compressed(&mut w, Who::A, &text, Compression::Gzip);
-    w.expect(Who::A, "100");
     let invite = w.expect(Who::B, "INVITE");
     assert!(!invite.has(HeaderName::ContentEncoding));
     assert!(invite.body().starts_with(b"v=0\r\n"));

@@ -23,6 +23,7 @@ mod captures;
 mod causes;
 mod centre;
 mod charging_vector;
+mod chat;
 mod clocks;
 mod compressed;
 mod control;

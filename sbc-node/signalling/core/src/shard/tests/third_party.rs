@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::basic::{SDP_A, sdp};
 use super::centre::{Centre, Services};
 use super::hoster::*;
 use super::world::*;
@@ -12,7 +13,7 @@ use crate::call_id::CallId;
 use crate::contract::{
     AdoptMode, CallState, CallSummary, Command, Control, Input, MediaReport, Obstacle, Requester,
     ShardCore, SupervisionAction, SupervisionMode, SupervisionPolicy, SupervisionRefusal,
-    SupervisionRequest, Supervisor,
+    SupervisionRequest, SupervisorRights,
 };
 use crate::media::{Digit, Mixing, Side};
 use crate::sip::HeaderName;
@@ -27,12 +28,13 @@ fn settings(highest_mode: SupervisionMode, supervised: &[Phone]) -> Settings {
     let policy = SupervisionPolicy {
         code: Some("*55".into()),
         ring: Duration::from_secs(30),
-        supervisors: [(A101.0.into(), Supervisor { supervises, highest_mode })].into(),
+        supervisors: [(A101.0.into(), SupervisorRights { supervises, highest_mode })].into(),
         ..SupervisionPolicy::default()
     };
     let mut settings = hoster();
     settings.calls.supervision = Some(Arc::new(policy));
     settings.admission.emergency = vec!["112".into()];
+    settings.routes.insert(0, route(prefixes(&["112"]), to("pbx")));
     settings
 }
 
@@ -234,7 +236,7 @@ fn other_tenants_emergency_calls_and_a_node_without_the_section_are_refused() {
     let mut office = Office(Centre::begin_with(settings(Join, &[A100]), Services::default()));
     office.0.dials(A100, "112");
     let invite = office.0.h.carrier_got().unwrap();
-    office.0.h.w.answer(Who::A, &invite, 200, "carrier", &super::basic::sdp(super::basic::SDP_A));
+    office.0.h.w.answer(Who::A, &invite, 200, "carrier", &sdp(SDP_A));
     office.0.settle();
     assert_eq!(office.invite("101", Join), Err(SupervisionRefusal::Emergency.into()));
 }
@@ -267,6 +269,41 @@ fn a_whisper_becomes_listening_in_a_transfer_and_a_joined_party_stays() {
         assert_eq!(office.hearers(), AGENT);
         office.finish();
     }
+}
+
+#[test]
+fn an_outside_listener_does_not_follow_the_call_to_another_tenant() {
+    for (target, number, stays) in [(A102, "102", true), (B101, "+4940222101", false)] {
+        let mut office = Office::begin(settings(Join, &[]));
+        office.invite("+4989123456", Listen).unwrap();
+        let invite = office.0.h.carrier_got().unwrap();
+        office.0.h.w.answer(Who::A, &invite, 200, "carrier", &sdp(SDP_A));
+        office.0.settle();
+        assert_eq!(office.hearers(), NOBODY);
+        let refer = Control::Refer { by: Side::B, to: number.into() };
+        office.0.h.w.control(office.watched(), &refer).unwrap();
+        office.0.settle();
+        office.0.responds(target, 200);
+        assert_eq!(office.call(true).is_some(), stays, "{}", office.0.h.w.ladder);
+    }
+}
+
+#[test]
+fn a_tenant_cannot_change_the_operators_third_party_and_refusals_leave_room_in_the_cdr() {
+    let mut office = Office::begin(settings(Join, &[]));
+    office.invite("102", Listen).unwrap();
+    office.0.responds(A102, 200);
+    for _ in 0..40 {
+        let by = Requester::Tenant("ben".into());
+        let request =
+            SupervisionRequest { by, action: SupervisionAction::SetMode(Join), side: None };
+        let result =
+            office.0.h.w.control(office.watched(), &Control::ThirdParty(Box::new(request)));
+        assert_eq!(result, Err(SupervisionRefusal::NoThirdParty.into()));
+    }
+    office.ask(SupervisionAction::SetMode(Join), None).unwrap();
+    let steps = office.finish();
+    assert_eq!((steps.len(), steps.last().unwrap().as_str()), (2 + 8 + 1, "join ann"));
 }
 
 #[test]

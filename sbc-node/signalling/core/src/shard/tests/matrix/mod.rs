@@ -114,6 +114,8 @@ enum Reason {
     /// No new INVITE comes in. The call presents a caller that was screened when it came, or the caller ID
     /// that the operator has configured.
     NoNewCaller,
+    /// The owner's limit ends the watched call first, because that call is older.
+    EndsWithWatchedCall,
 }
 
 struct Row {
@@ -210,7 +212,7 @@ rows! {
     ];
     ClickToDial => User, click_to_dial, [(NoNewCaller, &[Screening])];
     Connect => User, connect, [(NoNewCaller, &[Screening])];
-    ThirdParty => User, third_party, [(NoNewCaller, &[Screening])];
+    ThirdParty => User, third_party, [(NoNewCaller, &[Screening]), (EndsWithWatchedCall, &[MaxDuration])];
     Forward => User, forward, [(SettingsStay, &[Lock]), (NoNewCaller, &[Screening])];
     ForwardingCode => User, forwarding_code, [
         (NoCall, OF_CALLS),

@@ -353,7 +353,9 @@ impl Stage {
     }
 
     pub(super) fn up(&self) -> Option<CallSummary> {
-        self.c.h.w.core.calls().find(|call| call.state == CallState::Up)
+        // The call to a third party is up beside the call that it watches.
+        let up = self.c.h.w.core.calls().filter(|call| call.state == CallState::Up);
+        up.min_by_key(|call| call.third_party.is_none())
     }
 
     pub(super) fn carrier_responds(&mut self, status: u16, rest: &str) -> Option<Message> {
@@ -403,7 +405,9 @@ impl Stage {
         let is_found = |cdr: &Cdr| {
             let fields = [&*cdr.from, &*cdr.to, &*cdr.dialled, &*cdr.billing.number];
             let agent = cdr.billing.queue.as_ref().and_then(|visit| visit.agent.as_deref());
-            fields.into_iter().chain(agent).any(|field| field.contains(number))
+            let steps = cdr.billing.supervision.iter().flat_map(|it| &it.entries);
+            let third_parties = steps.map(|step| &*step.party);
+            fields.into_iter().chain(agent).chain(third_parties).any(|field| field.contains(number))
         };
         let mut own = self.c.h.w.cdrs.iter().filter(|cdr| format!("{cdr:?}").contains(number));
         own.next().is_some_and(is_found) && own.all(is_found)
