@@ -37,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("ImportNumbersRequest.lines", "#[serde(skip)]")
         .field_attribute("ImportBlockedCallersRequest.callers", LENGTH)
         .field_attribute("UploadSoundRequest.data", "#[serde(skip)]")
+        .field_attribute("PutCplRequest.script", "#[serde(skip)]")
         .field_attribute("VersionFile.data", "#[serde(skip)]")
         .field_attribute("PutAccountRequest.password", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.

@@ -25,6 +25,7 @@ mod codecs;
 mod compression;
 mod console;
 mod core_phone;
+mod cpl;
 mod cutover;
 mod decks;
 mod edge;

@@ -97,6 +97,8 @@ kinds! {
     ///   trunk; messages wait
     /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms.md#storage),
     ///   and rejects SMS
+    /// - `CPL scripts:` …: a node without a cluster cannot use [its file](cpl.md#storage), or the node
+    ///   cannot compile a stored script; calls go on without it
     /// - `file of XCAP:` …: a node without a cluster cannot use [its file](xcap.md#storage), and
     ///   rejects requests
     /// - `XMPP server TRUNK:` …: the [XMPP server](xmpp.md#faults) is down, refuses the component,

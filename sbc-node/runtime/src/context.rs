@@ -51,7 +51,7 @@ use crate::replication::Replication;
 use crate::route_check::RouteCheck;
 use crate::switches::Switches;
 use crate::texts::WaitingTexts;
-use crate::users::Users;
+use crate::users::{CplScripts, Users};
 use crate::versions::Follower;
 use crate::versions::queue::{ChangeError, ChangeOptions, ChangeQueue, ChangeResult};
 
@@ -108,6 +108,8 @@ pub struct Context {
     pub bots: Option<Arc<dyn BotGateway>>,
     /// `None` in a build without SMS.
     pub texts: Option<Arc<dyn WaitingTexts>>,
+    /// `None` in a build without CPL.
+    pub cpl: Option<Arc<dyn CplScripts>>,
     pub replayer: Replayer,
     pub queues: Arc<Queues>,
     pub metrics: Metrics,
@@ -156,6 +158,7 @@ impl Context {
             border: node.get()?,
             bots: node.find(),
             texts: node.find(),
+            cpl: node.find(),
             replayer: node.get()?,
             queues: node.get()?,
             running: node.get()?,

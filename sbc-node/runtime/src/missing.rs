@@ -13,6 +13,7 @@ pub enum MissingSection {
     CdrFile,
     Cluster,
     ClusterListen,
+    Cpl,
     History,
     Presence,
     Registrar,
@@ -41,6 +42,7 @@ impl MissingSection {
                 "Add this line to [cluster], with this machine's address, and restart the node:\n\n\
                  listen = \"10.0.0.10:7000\"",
             ),
+            MissingSection::Cpl => format!("{reload}\n\n[cpl]"),
             MissingSection::History => format!("{restart}\n\n[history]\ndays = 30"),
             MissingSection::Presence => format!("{reload}\n\n[presence]"),
             MissingSection::Registrar => String::from(

@@ -84,9 +84,11 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("room for the log", room::assemble),
     real("certificates", certificates::assemble),
     real("switches", switches::assemble),
-    // It serves users, and is here because it needs a certificate and "users" deletes its documents.
+    // These two serve users. They are here because XCAP needs a certificate, and "users" deletes their documents.
     #[cfg(feature = "full")]
     real("XCAP", sbc_xcap::assemble),
+    #[cfg(feature = "full")]
+    real("CPL", sbc_cpl::assemble),
     real("users", users::assemble),
     real("routing check", route_check::assemble),
     real("agreement", agreement::assemble),

@@ -26,6 +26,8 @@ pub const MESSAGES: &[u8] = item_kinds::MESSAGES.prefix.as_bytes();
 pub const DOCUMENTS: &[u8] = item_kinds::XCAP_DOCUMENTS.prefix.as_bytes();
 /// The key prefixes of presence rules, of resource lists and of RLS services.
 pub const DOCUMENT_PREFIXES: [&str; 3] = ["r/", "l/", "s/"];
+/// The names of CPL scripts begin with this, and go on with the address of record.
+pub const SCRIPTS: &[u8] = item_kinds::CPL_SCRIPTS.prefix.as_bytes();
 
 /// The user to whom the settings and stored messages of an address belong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,20 +55,22 @@ pub fn owner_in(value: &[u8]) -> Option<Owner> {
     Some(Owner { credentials, absent_since_ms, clock_offset_ms })
 }
 
-/// The address of record that an item below `OWNERS`, `SETTINGS`, `DOCUMENTS` or `MESSAGES` is about.
+/// The address of record that an item below `OWNERS`, `SETTINGS`, `DOCUMENTS`, `SCRIPTS` or `MESSAGES` is about.
 pub fn address_of(name: &[u8], value: &[u8]) -> Option<Box<str>> {
     let with_prefix =
         |key_prefix: &&str| name.strip_prefix(DOCUMENTS)?.strip_prefix(key_prefix.as_bytes());
-    let of_document = DOCUMENT_PREFIXES.iter().find_map(with_prefix);
+    let of_document = DOCUMENT_PREFIXES.iter().find_map(with_prefix).or(name.strip_prefix(SCRIPTS));
     match name.strip_prefix(OWNERS).or(name.strip_prefix(SETTINGS)).or(of_document) {
         Some(aor) => Some(String::from_utf8_lossy(aor).into()),
         None => Some(wire::UserRow::decode(value).ok()?.aor.into()),
     }
 }
 
-/// The names that the XCAP documents of an address have.
-pub fn document_names(aor: &str) -> [String; 3] {
-    DOCUMENT_PREFIXES.map(|key_prefix| item_kinds::XCAP_DOCUMENTS.name(&[key_prefix, aor].concat()))
+/// The names that the XCAP documents and the CPL script of an address have.
+pub fn document_names(aor: &str) -> [String; 4] {
+    let [rules, lists, services] = DOCUMENT_PREFIXES
+        .map(|key_prefix| item_kinds::XCAP_DOCUMENTS.name(&[key_prefix, aor].concat()));
+    [rules, lists, services, item_kinds::CPL_SCRIPTS.name(aor)]
 }
 
 /// The name of a user's item.

@@ -181,6 +181,7 @@ fn file_config(
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let supervision = super::supervision::convert(cx, file, registrar.as_ref());
     let chat = super::chat::convert(cx, file, presence.as_ref());
+    let cpl_zone = super::cpl::convert(cx, file, &routing.zone);
     let xcap = super::xcap::convert(cx, file, of_users.as_deref(), presence.as_ref());
     let sip_limits = sip_limits(cx, &file.sip);
     let max_subscriptions = presence::relayed_max(node.shards);
@@ -201,6 +202,7 @@ fn file_config(
             max_subscriptions,
             supervision,
             chat,
+            cpl_zone,
             ..calls(cx, file, cluster.as_ref())
         },
         routing,

@@ -309,8 +309,19 @@ pub(super) fn zone(cx: &mut Context<'_>, raw: &raw::Guard) -> Zone {
 
 pub(super) fn named_zone(cx: &mut Context<'_>, name: &Spanned<String>) -> Zone {
     let text = name.get_ref().as_str();
+    load_zone(text).unwrap_or_else(|reason| {
+        cx.problem(name.span(), format!("time-zone \"{text}\": {reason}"));
+        Zone::default()
+    })
+}
+
+/// Reads a time zone of the system, such as `Europe/Berlin`, or a fixed offset.
+///
+/// # Errors
+/// Advice for the person who has written the name.
+pub fn load_zone(text: &str) -> Result<Zone, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '-' | '+');
-    let made = match Zone::offset(text) {
+    match Zone::offset(text) {
         Some(zone) => zone.map_err(|e| e.to_string()),
         None if text == "UTC" => Ok(Zone::default()),
         None if text.is_empty() || text.starts_with('/') || !text.chars().all(plain) => {
@@ -323,11 +334,7 @@ pub(super) fn named_zone(cx: &mut Context<'_>, name: &Spanned<String>) -> Zone {
             }
             Err(error) => Err(format!("{ZONES}/{text}: {error}")),
         },
-    };
-    made.unwrap_or_else(|reason| {
-        cx.problem(name.span(), format!("time-zone \"{text}\": {reason}"));
-        Zone::default()
-    })
+    }
 }
 
 /// The advice for a zone that the folder `zones` lacks.

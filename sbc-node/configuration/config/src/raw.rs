@@ -76,6 +76,7 @@ pub(super) struct File {
     pub(super) console: Option<Spanned<super::console::Console>>,
     pub(super) chat: Option<Spanned<super::chat::Chat>>,
     pub(super) supervision: Option<Spanned<super::supervision::Supervision>>,
+    pub(super) cpl: Option<Spanned<super::cpl::Cpl>>,
     pub(super) xcap: Option<Spanned<super::xcap::Xcap>>,
     pub(super) history: Option<Spanned<super::history::History>>,
     pub(super) cluster: Option<Spanned<Cluster>>,

@@ -672,6 +672,7 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[chat]", "[chat]\n~"),
         ("[supervision]", "[supervision]\n~"),
         ("[[supervision.supervisor]]", "[supervision]\n[[supervision.supervisor]]\n~"),
+        ("[cpl]", "[cpl]\n~"),
         ("[xcap]", "[xcap]\n~"),
         ("[history]", "[history]\n~"),
         ("[cluster]", "[cluster]\n~"),

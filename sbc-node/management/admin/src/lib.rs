@@ -23,6 +23,7 @@ mod cloud;
 mod cluster;
 mod configuration;
 mod convert;
+mod cpl;
 mod entries;
 mod erasure;
 mod events;

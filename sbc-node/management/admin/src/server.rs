@@ -23,6 +23,7 @@ use sbc_proto::admin::v1::cdrs_server::CdrsServer;
 use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
+use sbc_proto::admin::v1::cpl_server::CplServer;
 use sbc_proto::admin::v1::entries_server::EntriesServer;
 use sbc_proto::admin::v1::erasure_server::ErasureServer;
 use sbc_proto::admin::v1::events_server::EventsServer;
@@ -193,6 +194,7 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
         .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
+        .add_service(CplServer::new(api.clone()))
         .add_service(ErasureServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(EventsServer::new(api.clone()))
         .add_service(ExportServer::new(api.clone()))

@@ -1,6 +1,6 @@
 //! The HTTP form of the API. It only translates: the handlers of the gRPC services do the work.
 //!
-//! `applications.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
+//! `applications.rs` with `cpl.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
 //! tokens. Each is declared once, as `operation.rs` shows, for the router and for the description in `openapi/`.
 //! Each request passes `scope.rs`, which checks its token, and `audit.rs`.
 //! A handler then has only a [`Login`], so it reaches the node by the `gate` of a method, or as an operator.
@@ -9,6 +9,7 @@
 mod applications;
 mod audit;
 mod conditions;
+mod cpl;
 mod fault;
 mod grpc;
 mod openapi;

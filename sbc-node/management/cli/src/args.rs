@@ -128,6 +128,9 @@ pub(super) enum Command {
     /// Users who may register.
     #[command(subcommand)]
     Users(Users),
+    /// CPL scripts, with which users decide about their calls.
+    #[command(subcommand)]
+    Cpl(super::cpl::Cpl),
     /// Accounts of the console, on all nodes.
     #[command(subcommand)]
     Accounts(Accounts),

@@ -22,6 +22,7 @@ mod change;
 mod cloud;
 mod cluster;
 mod cluster_status;
+mod cpl;
 mod drain;
 mod erase;
 mod explain;

@@ -122,6 +122,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Queues(command) => super::queues::run(channel, command, json).await,
         Command::Registrations(command) => registrations::run(channel, command, json).await,
         Command::Users(command) => users::run(channel, command, json).await,
+        Command::Cpl(command) => super::cpl::run(channel, command, json).await,
         Command::Accounts(command) => super::accounts::run(channel, command, json).await,
         Command::Config(command) => config(channel, command, json).await,
         Command::Certificates(command) => super::certificates::run(channel, command, json).await,

@@ -18,9 +18,9 @@ struct Counterpart {
 const COUNTERPARTS: &[Counterpart] = &[
     Counterpart {
         modules: &["cplc", "cpl-c", "cpl_c", "cpl"],
-        tables: &["cpl"],
-        advice: "the SBC runs no CPL: use the users' forwarding (reference/office.md), routes with hours, \
-                 blocked callers, or the Lua script (reference/script.md)",
+        tables: &[],
+        advice: "with [cpl], the SBC runs the scripts of the table cpl; phones cannot upload them by \
+                 REGISTER (reference/cpl.md)",
     },
     Counterpart {
         modules: &["osp"],
@@ -132,9 +132,9 @@ mod tests {
 
     #[test]
     fn a_table_of_such_a_module_is_reported_with_its_counterpart() {
-        let imported = run(tables().table("cpl", "id", &["1"]).table("xcap", "id", &[]), &[]);
-        assert_eq!(imported.findings(), ["cpl out"]);
-        assert!(imported.summary.contains("cpl: left out: the SBC runs no CPL: use"));
+        let imported = run(tables().table("xcap", "id", &["1"]).table("watchers", "id", &[]), &[]);
+        assert_eq!(imported.findings(), ["xcap out"]);
+        assert!(imported.summary.contains("xcap: left out: with [xcap], clients store"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Deletes the XCAP documents of users that are gone.
+//! Deletes the XCAP documents and the CPL scripts of users that are gone.
 
 use futures_util::future::BoxFuture;
 use sbc_cluster::Command;
@@ -16,7 +16,7 @@ impl Users {
     /// The documents of a cluster are deleted by any node, also by one that does not serve them.
     /// Returns whether none is left. Once the log has failed to answer, no further write waits for it.
     pub(super) async fn forget_documents(&self, aor: &str, is_answering: &mut bool) -> bool {
-        if let Some(local) = &self.local_documents {
+        for local in &self.local_documents {
             local.forget(aor).await;
         }
         let Some(cluster) = &self.cluster else { return true };

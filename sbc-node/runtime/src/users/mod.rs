@@ -4,6 +4,7 @@
 //! (`sbc_store::users`), which take the place of users of the same name in each node's file.
 
 mod change;
+mod cpl;
 mod documents;
 mod edit;
 mod owners;
@@ -18,6 +19,7 @@ use sbc_edge::shard::shards::Shards;
 use tokio::sync::{Notify, mpsc};
 
 pub use self::change::UserChange;
+pub use self::cpl::{CheckedScript, CplScripts};
 pub use self::documents::LocalDocuments;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
@@ -38,19 +40,20 @@ pub struct Users {
     cluster: Option<Arc<Replication>>,
     shards: Arc<Shards>,
     absences: Absences,
-    local_documents: Option<Arc<dyn LocalDocuments>>,
+    local_documents: Vec<Arc<dyn LocalDocuments>>,
     /// Signals each change of the settings in force, which BLF may have to show.
     settings_changed: Arc<Notify>,
     unstored: Arc<Unstored>,
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let scripts = node.find::<Arc<dyn CplScripts>>().map(|it| it as Arc<dyn LocalDocuments>);
     let users: Arc<Users> = node.add(Users {
         running: node.get()?,
         cluster: Replication::for_components(node),
         shards: Arc::clone(&node.shards),
         absences: Absences::default(),
-        local_documents: node.find(),
+        local_documents: node.find().into_iter().chain(scripts).collect(),
         settings_changed: Arc::default(),
         unstored: Arc::default(),
     });

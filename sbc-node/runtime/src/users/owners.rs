@@ -235,7 +235,9 @@ impl Users {
         }
         self.resume_owners(&cluster).await;
         let changed = Arc::new(Unchecked::default());
-        for prefix in [stored::OWNERS, stored::SETTINGS, stored::DOCUMENTS, stored::MESSAGES] {
+        for prefix in
+            [stored::OWNERS, stored::SETTINGS, stored::DOCUMENTS, stored::SCRIPTS, stored::MESSAGES]
+        {
             let changed = Arc::clone(&changed);
             let users = Arc::downgrade(&self);
             cluster.items.on_change(prefix, move |change| {
@@ -316,7 +318,7 @@ impl Users {
         let Some(registrar) = &config.registrar else { return };
         let mut owners = records(cluster);
         // An earlier release has left data without a record.
-        for prefix in [stored::SETTINGS, stored::DOCUMENTS, stored::MESSAGES] {
+        for prefix in [stored::SETTINGS, stored::DOCUMENTS, stored::SCRIPTS, stored::MESSAGES] {
             for aor in self.addresses_in(ItemChange::All(cluster.items.list(prefix))) {
                 if registrar.rules_out(&UserId::new(&*aor)) {
                     owners.entry(aor).or_default();

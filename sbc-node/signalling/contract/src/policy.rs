@@ -18,6 +18,8 @@ pub struct CallPolicy {
     pub supervision: Option<Arc<crate::SupervisionPolicy>>,
     /// `None` unless there are chat rooms.
     pub chat: Option<Arc<crate::ChatPolicy>>,
+    /// The zone of time switches that name none; `None` unless users may have CPL scripts.
+    pub cpl_zone: Option<Arc<crate::zone::Zone>>,
     /// Subscriptions outside calls (SUBSCRIBE, REFER) that one shard holds; beyond it 503.
     pub max_subscriptions: usize,
     /// The maximum number of subscriptions of one phone's user.
@@ -66,6 +68,7 @@ impl Default for CallPolicy {
         CallPolicy {
             supervision: None,
             chat: None,
+            cpl_zone: None,
             max_calls: 100_000,
             max_relays: 20_000,
             max_subscriptions: 50_000,

@@ -3,6 +3,7 @@
 //! A report has the whole state of its subject, so a later one may replace an earlier one that still waits,
 //! and the first report after a takeover is like any other. Each watched subject gets a last report.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
@@ -81,4 +82,30 @@ pub enum ComponentCommand {
     ThirdParty(Arc<str>, crate::SupervisionAction),
     /// Sends a text to a user. Goes to every shard.
     Text(crate::TextToUser),
+    /// Goes to every shard, and there to the service that knows its type.
+    Share(SharedState),
 }
+
+/// State that a component shares with its service. The contract does not know its type, so a build without the
+/// component need not compile that.
+#[derive(Clone, Debug)]
+pub struct SharedState(Arc<dyn Any + Send + Sync>);
+
+impl SharedState {
+    pub fn new<T: Any + Send + Sync>(state: Arc<T>) -> SharedState {
+        SharedState(state)
+    }
+
+    /// `None` if the state has another type.
+    pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        Arc::clone(&self.0).downcast().ok()
+    }
+}
+
+impl PartialEq for SharedState {
+    fn eq(&self, other: &SharedState) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SharedState {}

@@ -14,5 +14,7 @@ pub(crate) fn all() -> Vec<Box<dyn CallService>> {
         Box::<sbc_supervision_call::ThirdParties>::default(),
         #[cfg(feature = "full")]
         Box::new(sbc_chat_call::ChatRooms),
+        #[cfg(feature = "full")]
+        Box::<sbc_cpl_call::Cpl>::default(),
     ]
 }

@@ -73,7 +73,8 @@ impl Zone {
         [year, month, day]
     }
 
-    fn local_s(&self, unix_s: u64) -> i64 {
+    /// The time on the wall clock, in seconds since 1970.
+    pub fn local_s(&self, unix_s: u64) -> i64 {
         let unix_s = i64::try_from(unix_s).unwrap_or(i64::MAX / 2);
         // A file without rules for this time gives no offset: UTC is used.
         let offset = self.0.find_local_time_type(unix_s).map_or(0, |t| t.ut_offset());

@@ -72,6 +72,7 @@ kinds! {
     OWNERS = saved("own/all/", "", Content::Setting);
     SETTINGS = saved("set/all/", "settings of users", Content::Setting);
     XCAP_DOCUMENTS = saved("xcap/all/", "XCAP documents", Content::Setting).at_most(200_000);
+    CPL_SCRIPTS = saved("cpl/all/", "CPL scripts", Content::Setting).at_most(100_000);
 
     CHAT_ROOMS = saved("chat/room/", "chat rooms", Content::Setting).at_most(10_000);
     ACME_REQUESTS = left_out("acme/request/");
@@ -88,6 +89,8 @@ kinds! {
     CONNECTIONS = left_out("connection/open/");
     /// Further sessions live on the node that began them.
     SESSIONS = left_out("console/session/").at_most(1_000);
+    /// Only on a node without a cluster, in place of `OWNERS`.
+    CPL_OWNERS = left_out("cpl/owner/");
     CREDIT_SESSIONS = left_out("credit/call/").at_most(200_000);
     /// The appearances of a shared line.
     LINES = left_out("line/user/").at_most(200_000);

@@ -12,7 +12,8 @@ use super::hoster::{Calls, Hoster, MARKERS, OTHER, OTHERS_NUMBER, TOKEN};
 
 /// The methods that a tenant's login may use.
 const OPEN_METHODS: &str = "\
-    Calls/Change Calls/Explain Calls/Hangup Calls/List Calls/Show Calls/Start Cdrs/Export Events/Watch \
+    Calls/Change Calls/Explain Calls/Hangup Calls/List Calls/Show Calls/Start Cdrs/Export \
+    Cpl/Get Cpl/List Cpl/Put Cpl/Remove Events/Watch \
     Export/Call Export/Queues Export/Search History/Call History/Registrations History/Search \
     Provisioning/ListNumbers Provisioning/Provision Queues/List Queues/Report Queues/SetAgent Registrations/List \
     Registrations/Remove Registrations/SetWaiting Registrations/Show Users/Change Users/Export \

@@ -46,7 +46,7 @@ const LEFT: [&str; 15] = [
      deletes them.",
     "Provisioned numbers, their fallbacks and blocked callers keep the number: `sbcctl numbers remove` \
      and `sbcctl callers unblock` delete them.",
-    "Other users keep it in their settings, such as a forwarding, and in their XCAP documents. So do \
+    "Other users keep it in their settings, such as a forwarding, and in their XCAP documents and CPL scripts. So do \
      the tables of the script, and the databases and directories that the SBC asks.",
     "The cluster's journal for undo keeps the numbers, blocked callers, users and trunks that a \
      change has touched, for up to 30 days. This includes the change that removes them.",

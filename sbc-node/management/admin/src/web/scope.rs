@@ -108,6 +108,7 @@ impl BodyLimit {
                 BodyLimit::BULK
             }
             _ if matches!(holder, Holder::Bot(_)) => BodyLimit::FORM,
+            ("PUT", _) if path.ends_with("/cpl") => BodyLimit::EDITS,
             _ if Scope::of_path(path) == Scope::Provisioning => BodyLimit::EDITS,
             _ => BodyLimit::COMMAND,
         }

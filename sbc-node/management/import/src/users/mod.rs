@@ -2,6 +2,7 @@
 
 mod aliases;
 pub(crate) mod bridge;
+mod cpl;
 mod domain_aliases;
 mod inline;
 pub(crate) mod location;
@@ -32,6 +33,7 @@ pub(crate) fn read(import: &mut Import<'_>, options: &Options) -> anyhow::Result
     read_own_hosts(import, options, &mut users)?;
     users.speed_dials = speed_dials::convert(import, &users)?;
     aliases::convert(import, &mut users)?;
+    cpl::convert(import, &users)?;
     for row in &users.rows {
         let aliases = row.aliases.iter().filter_map(|alias| alias.split('@').next());
         import.plan.local_numbers.extend(aliases.chain([row.name.as_str()]).map(str::to_owned));

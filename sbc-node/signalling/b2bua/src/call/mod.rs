@@ -23,6 +23,7 @@ mod services;
 mod setup;
 mod signing;
 mod silence;
+mod steering;
 mod transfer;
 
 pub(crate) use capture::*;
@@ -46,4 +47,5 @@ pub(crate) use services::*;
 pub(crate) use setup::*;
 pub(crate) use signing::{Signing, SigningId, SigningRequest};
 pub(crate) use silence::*;
+pub use steering::*;
 pub use transfer::*;

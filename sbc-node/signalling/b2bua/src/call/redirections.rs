@@ -1,7 +1,7 @@
 //! The search for the targets of a call: its plan, its redirections, and the contacts left to try.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
@@ -11,6 +11,7 @@ use super::identity::CallerId;
 use super::key::CallKey;
 use super::leg::Leg;
 use super::owner::{Initiation, Owner};
+use super::steering::{ActiveSteering, SteeringTarget};
 use crate::consult::Decision;
 use crate::contract::Billing;
 use crate::routing::{Claims, Forwarding, Permit, Plan, Trunk};
@@ -45,6 +46,7 @@ pub(crate) struct Search {
     pub(crate) claims: Claims,
     /// The plan of the next contact, while that waits for capacity.
     pub(crate) next_plan: Option<Box<Plan>>,
+    pub(crate) steerings: Steerings,
 }
 
 impl Search {
@@ -63,8 +65,51 @@ impl Search {
             controlled_routes: Vec::new(),
             claims: Claims::default(),
             next_plan: None,
+            steerings: Steerings::default(),
         }
     }
+}
+
+/// The services that steer a call (`setup/steering.rs`). Most calls have none.
+#[derive(Debug, Default)]
+pub(crate) struct Steerings {
+    /// The innermost comes last.
+    pub(crate) frames: Vec<SteeringFrame>,
+    /// The number of targets that they have named.
+    pub(crate) targets: usize,
+    /// The contacts of the 3xx with which one has ended the call.
+    pub(crate) contacts: Vec<SteeringTarget>,
+}
+
+impl Steerings {
+    /// The time until the first of their rounds times out.
+    pub(crate) fn time_left(&self, now: Instant) -> Option<Duration> {
+        let until = self.frames.iter().filter_map(|frame| frame.active.round.until).min()?;
+        Some(until.saturating_duration_since(now))
+    }
+
+    /// Whether the service gets the contacts of a 3xx, so that the call does not follow them.
+    pub(crate) fn keep_redirects(&self) -> bool {
+        self.frames.last().is_some_and(|frame| frame.active.round.keeps_redirects)
+    }
+
+    /// Whether the next contact is to ring with others that count in the limits of their numbers.
+    pub(crate) fn hold_permits(&self) -> bool {
+        self.frames.last().is_some_and(|frame| frame.active.round.held_permits > 0)
+    }
+}
+
+/// A steering, and the search that it has interrupted.
+#[derive(Debug)]
+pub(crate) struct SteeringFrame {
+    pub(crate) active: ActiveSteering,
+    pub(crate) owner: Owner,
+    /// The call as it came to the steering. Its plan leads to the phones of a callee.
+    pub(crate) origin: Rest,
+    /// The best failure of its rounds.
+    pub(crate) best: Option<Failure>,
+    pub(crate) outer_left: Vec<Redirection>,
+    pub(crate) outer_failure: Option<Failure>,
 }
 
 /// The parts of a call that depend on where it goes: its CDR, its permits, its entries in the fraud
@@ -204,7 +249,7 @@ impl Contact {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rest {
     pub(crate) invite: Message,
     pub(crate) plan: Plan,

@@ -11,7 +11,7 @@ use super::dialog_lookups::{DialogLookups, PendingLookup};
 use super::incoming::{InboundRequest, Refuse, Sender};
 use super::pickups::{Pickup, PickupStage};
 use super::{Cx, ResolveFor, ServiceId};
-use crate::call::{CallKey, PendingRequest};
+use crate::call::{CallKey, PendingRequest, SteeringStart};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Findings, ServiceQuery};
 use crate::contract::{Output, Replaced, ResolveId, ScreenedAs, StoreId};
@@ -62,6 +62,8 @@ pub(crate) struct Candidate {
     pub(crate) routed: Option<Box<Routed>>,
     /// Set if the INVITE picks up a call.
     pub(crate) pickup: Option<Box<Pickup>>,
+    /// Set if a service chooses the targets in the name of the calling user.
+    pub(crate) steering: Option<SteeringStart>,
 }
 
 /// The result of routing a new INVITE.

@@ -6,9 +6,9 @@ use super::command::{
 };
 use super::context::ServiceContext;
 use super::view::{
-    CallToService, IncomingInvite, IncomingText, OutgoingInvite, ServedCall, ServedLeg,
+    CallToService, CallToSteer, IncomingInvite, IncomingText, OutgoingInvite, ServedCall, ServedLeg,
 };
-use crate::call::CallKey;
+use crate::call::{CallKey, Steering, SteeringStep};
 use crate::call_id::CallId;
 use crate::consult::{Reply, ServiceQuery};
 use crate::contract::{
@@ -121,6 +121,23 @@ pub trait CallService: Send {
 
     /// Decides where a call goes whose target is an address of this service.
     fn destination(&self, cx: &dyn ServiceContext, call: CallToService<'_>) -> Option<Destination> {
+        None
+    }
+
+    /// Whether [`CallService::steer`] may return something under this configuration.
+    fn steers_calls(&self, config: &Config) -> bool {
+        false
+    }
+
+    /// Takes over the choice of targets for a call that a user dials, or that is about to ring a user's phones.
+    /// Returns the state for the further steps, and the first step. It comes before the user's forwarding, and is not
+    /// asked for an emergency call or a call that replaces another. For a user that rings together with others, such
+    /// as the member of a ring group, only a [`SteeringStep::Reject`] counts.
+    fn steer(
+        &self,
+        cx: &dyn ServiceContext,
+        call: CallToSteer<'_>,
+    ) -> Option<(Box<dyn Steering>, SteeringStep)> {
         None
     }
 

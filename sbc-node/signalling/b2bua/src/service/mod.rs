@@ -20,6 +20,7 @@
 //! | `list.rs` | the services of a shard, and the loops that call their hooks |
 //!
 //! `calls/services.rs` carries out the commands, and `calls/service_context.rs` implements the context.
+//! `setup/steering.rs` carries out the steps of a [`Steering`].
 
 mod command;
 mod context;
@@ -36,10 +37,12 @@ pub use hooks::{AdoptedRecord, CallService, FindCall};
 pub use list::{are_idle, bindings_changed, configure, install, phone_registered};
 pub(crate) use list::{each, each_of_calls, find, find_mut, find_of_calls, follow_calls, with};
 pub use view::{
-    CallToService, IncomingInvite, IncomingText, OutgoingInvite, ServedCall, ServedLeg, contact_of,
-    sdp_of, uri_in,
+    CallToService, CallToSteer, IncomingInvite, IncomingText, OutgoingInvite, ServedCall,
+    ServedLeg, contact_of, sdp_of, uri_in,
 };
 
 pub use crate::accounts::{Accounts, claimed_numbers};
-pub use crate::call::{CallKey, Diverted};
+pub use crate::call::{
+    CallKey, Diverted, RoundResult, SteeredSide, Steering, SteeringStep, SteeringTarget,
+};
 pub use crate::view::Progress;

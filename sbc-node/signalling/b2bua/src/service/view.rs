@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::call::{CallKey, Diverted, Facts, Leg, Setup};
+use crate::call::{CallKey, Diverted, Facts, Leg, Setup, SteeredSide, SteeringTarget};
 use crate::call_id::CallId;
 use crate::contract::{Billing, EndCause, EndedBy, LegHistory, Obstacle, RecordingState, Replaced};
 use crate::dialog::Dialog;
@@ -26,6 +26,22 @@ pub struct CallToService<'a> {
     pub replaced: Option<&'a Replaced>,
     /// Whether the SBC makes this call to carry out a REFER.
     pub is_referred: bool,
+}
+
+/// A call that a service may steer in the name of a user.
+#[derive(Clone, Copy)]
+pub struct CallToSteer<'a> {
+    pub id: CallId,
+    pub side: SteeredSide,
+    pub user: &'a UserId,
+    /// Its numbers are in international form.
+    pub invite: &'a Message,
+    /// The value of From as the user may see it: without a number that is withheld, or another tenant's extension.
+    pub from: &'a str,
+    /// The value of To; that of a caller has the number as it was dialled.
+    pub to: &'a str,
+    /// The contacts of a callee, the best first.
+    pub phones: &'a [SteeringTarget],
 }
 
 /// A call. Side A is the caller, and times are Unix milliseconds.

@@ -289,7 +289,9 @@ impl Dialer<'_> {
             self.account.facts.signature_sent(signature);
         }
         let dest = wire::destination(&leg.hop);
-        let limits = [to.failover.no_answer, silence_max, search.redirections.member_ring];
+        let of_round = search.steerings.time_left(cx.now);
+        let limits =
+            [to.failover.no_answer, silence_max, search.redirections.member_ring, of_round];
         let timeout = limits.into_iter().flatten().min();
         let purpose = Purpose::Invite { call: key, attempt: attempt.number };
         let sent = Sent { method: Method::Invite, branch, dest, data, purpose, timeout: None };
@@ -364,6 +366,10 @@ impl Dialer<'_> {
     pub(crate) fn attempt_timer(&mut self, cx: &mut Cx<'_>, number: u16) {
         let Some(attempt) = self.setup.attempt_mut(number) else { return cx.bug(TIMER_LEFT) };
         attempt.timer = None;
+        if self.end_overdue_round(cx) {
+            return;
+        }
+        let Some(attempt) = self.setup.attempt(number) else { return cx.bug(NO_ATTEMPT) };
         if attempt.signing.is_pending() {
             self.signing_failed(cx, number, "no answer in time".to_owned());
         } else if attempt.awaits_caller {

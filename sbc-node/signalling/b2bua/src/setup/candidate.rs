@@ -85,6 +85,7 @@ impl Candidate {
             claims: Claims::default(),
             routed: None,
             pickup: None,
+            steering: None,
         });
         if let Some(consulting_call) = consulting_call {
             return candidate.start_consultation(cx, consulting_call, calls.len());
@@ -136,10 +137,12 @@ impl Candidate {
     }
 
     fn apply_screening(mut self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
-        match screening::apply(cx, &mut self) {
-            Ok(()) => self.run_script(cx, calls),
-            Err(refuse) => self.refuse_audibly(cx, refuse, calls),
+        if let Err(refuse) = screening::apply(cx, &mut self) {
+            return self.refuse_audibly(cx, refuse, calls);
         }
+        // The targets of a steered call pass the script and the routes one by one.
+        self.steering = self.find_steering(cx);
+        if self.steering.is_some() { self.admit(cx, calls) } else { self.run_script(cx, calls) }
     }
 
     /// Takes the answer of a service, or with `ticket` that to a look-up of the script.

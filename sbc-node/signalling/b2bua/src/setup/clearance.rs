@@ -181,7 +181,7 @@ pub(crate) fn names_emergency(
 }
 
 /// Whether routing takes a readdressed INVITE of `by` for an emergency call.
-fn is_for_emergency(cx: &Cx<'_>, by: &Originator, invite: &Message) -> bool {
+pub(super) fn is_for_emergency(cx: &Cx<'_>, by: &Originator, invite: &Message) -> bool {
     let table = cx.env.routing.table();
     by.query(cx, invite).is_ok_and(|query| table.is_emergency_call(by.trunk(), &query))
 }

@@ -104,6 +104,11 @@ impl Setup {
                 &crossing,
             );
         }
+        for contact in self.search.steerings.contacts.iter().filter(|_| status < 400) {
+            let q =
+                if contact.q < 1_000 { format!(";q=0.{:03}", contact.q) } else { String::new() };
+            out.header(HeaderName::Contact, &*format!("<{}>{q}", contact.uri));
+        }
         charging_vector::write_response(&mut out, a, facts.billing());
         out.finish()
     }

@@ -71,7 +71,11 @@ impl Trying {
 }
 
 /// The trunk of a user's best contact, if none of its phones is on the route's trunk `named`.
-fn own_trunk(cx: &Cx<'_>, named: &Trunk, contacts: &[LocatedContact]) -> Option<Arc<Trunk>> {
+pub(super) fn own_trunk(
+    cx: &Cx<'_>,
+    named: &Trunk,
+    contacts: &[LocatedContact],
+) -> Option<Arc<Trunk>> {
     if contacts.iter().any(|contact| contact.interface() == named.config.interface) {
         return None;
     }
@@ -189,6 +193,10 @@ impl Search {
     ) {
         let [called] = &*tried.users else { return };
         let Some(settings) = settings_of(cx, called.user.aor()) else { return };
+        // The user's own steering decides what follows.
+        if self.steering_of(cx, &called.user).is_some() {
+            return;
+        }
         let mut targets = tried.conditions().filter_map(|why| Some((why, settings.target(why)?)));
         let found = targets.find(|(_, to)| {
             let target = target_uri(&called.user, to);

@@ -216,6 +216,9 @@ impl Search {
         {
             plan.targets.retain(|hop| hop.trunk.config.users);
         }
+        if !self.steerings.frames.is_empty() {
+            self.pin_callees(cx, &mut plan);
+        }
         match &mut self.redirections.gathered {
             Some(gathered) => gathered.ring_with(plan),
             None => self.redirections.gathered = Some(Box::new(plan)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::call::{
     BridgedDial, CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg,
-    Negotiation, Owner, Peer, QueueStay, Redirections, Setup,
+    Negotiation, Owner, Peer, QueueStay, Redirections, Setup, SteeredSide,
 };
 use crate::call_id::CallId;
 use crate::contract::{Billing, Destination, DialogName, Refused, Replaced};
@@ -115,6 +115,9 @@ pub(crate) fn accept(
     candidate: &mut Candidate,
     calls: usize,
 ) -> Result<Box<Accepted>, NotYet> {
+    if candidate.steering.is_some() {
+        return accept_steered(cx, candidate, calls);
+    }
     let originator = candidate.originator();
     let trunk = &*candidate.sender.trunk;
     let user = candidate.sender.account(&candidate.named, &candidate.request.flow);
@@ -146,6 +149,21 @@ pub(crate) fn accept(
         let claims = std::mem::take(claims);
         return Ok(Box::new(Accepted { originator, plan, permit, claims, fraud_entry, replaced }));
     }
+}
+
+/// Admits a call without targets by the limits of its trunk. The limits of its user apply to each target.
+fn accept_steered(
+    cx: &mut Cx<'_>,
+    candidate: &mut Candidate,
+    calls: usize,
+) -> Result<Box<Accepted>, NotYet> {
+    check(cx, candidate, calls)?;
+    let trunk = &candidate.sender.trunk;
+    if let Some(request) = cx.env.routing.claim_source(cx.now, trunk, &mut candidate.claims) {
+        return Err(NotYet::Capacity(request));
+    }
+    let permit = cx.env.routing.admit_source(cx.now, trunk, &mut candidate.claims)?;
+    Ok(Accepted::unrouted(candidate, permit))
 }
 
 /// Finds the targets of an INVITE. `unless_redirected` is its refusal if it gets no 302.
@@ -361,7 +379,8 @@ pub(crate) struct Opening {
 /// Makes the call. The caller of this function puts it into the table under `key` and starts the
 /// first attempt.
 pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
-    let NewCall { candidate, accepted, service } = new;
+    let NewCall { mut candidate, accepted, service } = new;
+    let steering = candidate.steering.take().filter(|_| matches!(service, Treatment::Dial));
     let flow = candidate.request.flow;
     let received = &candidate.received;
     let hint = cx.ids().hints().of_call_id(received.call_id().unwrap_or("").as_bytes());
@@ -409,6 +428,10 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     setup.received = received.clone();
     setup.search.redirections.caller = caller;
     setup.search.claims = accepted.claims;
+    if let Some(start) = steering {
+        let party = (SteeredSide::Caller, accepted.originator.owner().clone());
+        setup.search.push_steering(&facts, party, start, Default::default());
+    }
     match service {
         Treatment::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
         Treatment::Consultation(consulting_call) => {

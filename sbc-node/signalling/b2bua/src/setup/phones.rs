@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::steering::PhoneSteering;
 use super::users::{locate, lookup_of, next_hop, own_targets};
-use crate::call::{Attempt, CalledUser, Leg, STAND_IN_TAG, Trying};
+use crate::call::{Attempt, CallTimer, CalledUser, Leg, STAND_IN_TAG, Trying};
 use crate::consult::WakeCall;
 use crate::contract::Locate;
 use crate::env::{Cx, NO_ATTEMPT, PendingAdmission, PendingPhones, ResolveFor};
@@ -60,7 +61,12 @@ impl Dialer<'_> {
         }
         let waiting = self.setup.attempt(number).filter(|attempt| attempt.leg.is_none());
         let Some(hop) = waiting.map(|attempt| attempt.hop) else { return };
-        if self.is_turned_away(cx, number, &found) {
+        let is_over = match self.steer_callee(cx, number, &mut found) {
+            PhoneSteering::None => self.is_turned_away(cx, number, &found),
+            PhoneSteering::Ring => false,
+            PhoneSteering::Ended => true,
+        };
+        if is_over {
             return;
         }
         let search = &mut self.setup.search;
@@ -102,7 +108,8 @@ impl Dialer<'_> {
         }
         let waited = trying.take_attempt(number).filter(|attempt| attempt.stand_in.is_some());
         // A phone that has woken or moved has had its turn among the user's contacts.
-        if let Some(waited) = waited {
+        if let Some(mut waited) = waited {
+            cx.disarm(&mut waited.timer);
             let (hop, contact) = contacts.swap_remove(0);
             let attempt = Attempt { hop, contact: Some(contact), ..*waited };
             let number = self.setup.search.add_attempt(trying, attempt);
@@ -177,6 +184,11 @@ impl Dialer<'_> {
         trying.owes_ringing = true;
         let Some(attempt) = trying.attempt_mut(number) else { return cx.bug(NO_ATTEMPT) };
         attempt.stand_in = Some(stand_in);
+        // The round of a steering may end before the phone wakes.
+        if let (None, Some(left)) = (&attempt.timer, search.steerings.time_left(cx.now)) {
+            attempt.timer =
+                Some(cx.arm(cx.now + left, self.account.key, CallTimer::Attempt(number)));
+        }
         let hop = search.plan.targets.get(attempt.hop);
         let ask = hop.and_then(|hop| lookup_of(cx, &search.invite, &search.plan, hop).ok());
         let Some(ask) = ask else { return self.cancel_attempt(cx, number, 480) };

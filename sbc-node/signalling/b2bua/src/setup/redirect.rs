@@ -163,6 +163,7 @@ impl Dialer<'_> {
         let followed = follows
             && matches!(status, 300..=302)
             && !self.setup.is_click_to_dial()
+            && !self.setup.search.steerings.keep_redirects()
             && self.setup.search.follow(cx, &self.account, at, message, rang);
         if is_confined {
             return Failure { followed, ..Failure::answered(480, message) };
@@ -372,7 +373,9 @@ impl Search {
         contact: &Contact,
         Cleared { invite, plan, .. }: &Cleared,
     ) -> Claimed {
-        account.permits.iter_mut().for_each(Permit::leave_prefixes);
+        if contact.member.is_none() || !self.steerings.hold_permits() {
+            account.permits.iter_mut().for_each(Permit::leave_prefixes);
+        }
         let mut caller = permission::forwarder(cx, contact.forwarder.as_ref(), plan);
         if parks(cx, contact, invite, plan) {
             caller.counted_in = CountedIn::Domain;
@@ -426,6 +429,7 @@ impl Search {
         self.redirections.forwarder = contact.forwarder.clone();
         self.redirections.rerouted_to = contact.rerouted_to.clone();
         self.redirections.member_ring = contact.member.map(|member| member.ring);
+        self.hold_for_round(contact);
         Ok(())
     }
 
@@ -469,7 +473,7 @@ impl Redirections {
     }
 
     /// The last redirection has failed: gives back its permit and its fraud profile entry.
-    fn uncount(&mut self, cx: &Cx<'_>, account: &mut CallAccount<'_>) {
+    pub(super) fn uncount(&mut self, cx: &Cx<'_>, account: &mut CallAccount<'_>) {
         self.forwarding = None;
         let (permit, fraud_entry) = std::mem::take(&mut self.counted);
         if permit {
@@ -508,7 +512,7 @@ fn is_core_of(cx: &Cx<'_>, trunk: &Trunk, domain: &str) -> bool {
 }
 
 /// The contacts of a redirection, the best first.
-fn contacts_of(message: &Message) -> SmallVec<(Reverse<u16>, &str), 4> {
+pub(super) fn contacts_of(message: &Message) -> SmallVec<(Reverse<u16>, &str), 4> {
     let contact = |value| {
         let contact = NameAddr::from_value(value).ok()?;
         let q = contact.params.get("q").and_then(|q| q.trim().parse::<f32>().ok()).unwrap_or(1.0);

@@ -38,6 +38,7 @@ impl Setup {
         let of_trunk = attempt.leg.as_ref().and_then(|leg| leg.trunk.config.ring_timeout);
         let after = self.search.redirections.member_ring.or(chosen).or(of_user).or(of_trunk);
         let after = after.unwrap_or(cx.env.config.calls.ring_timeout);
+        let after = self.search.steerings.time_left(cx.now).map_or(after, |left| left.min(after));
         attempt.ring_until.get_or_insert(cx.now + after);
         if status == 100 {
             attempt.await_progress(cx.now, self.search.has_next_target(cx));

@@ -139,7 +139,10 @@ impl Dialer<'_> {
         }
     }
 
-    fn give_up(&mut self, cx: &Cx<'_>) {
+    pub(super) fn give_up(&mut self, cx: &mut Cx<'_>) {
+        if !self.setup.search.steerings.frames.is_empty() {
+            return self.end_round(cx, false);
+        }
         let refusal = self.setup.search.best_refusal(cx, &self.account.a.trunk.config);
         self.setup.refuse(refusal);
     }

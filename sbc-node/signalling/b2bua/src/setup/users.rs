@@ -314,6 +314,10 @@ pub(crate) fn lookup_of(
     else {
         return Err(480);
     };
+    if let Some(callee) = &hop.callee {
+        let aor = callee.aor().to_owned();
+        return Ok(Locate { aor, method: method.clone(), device: Device::Any, call: None });
+    }
     let user = crate::sip::percent_decode(&hop.numbers.ruri);
     let named = registrar.callee(plan.tenant.as_deref(), method, &user, &uri);
     let (aor, device) = named.map_err(|NotReachable| 404u16)?;

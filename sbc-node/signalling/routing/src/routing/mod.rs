@@ -355,6 +355,8 @@ pub struct Hop {
     pub affinity: Option<Affinity>,
     /// Set if the target gets the identities under which an IMS core has registered the caller.
     pub ims: Option<ImsHop>,
+    /// The called user, if the Request-URI of the call no longer names it: the target has joined another plan.
+    pub callee: Option<crate::user_id::UserId>,
 }
 
 impl Hop {
@@ -407,6 +409,7 @@ impl Hop {
             together: false,
             affinity: None,
             ims: None,
+            callee: self.callee.clone(),
         }
     }
 

@@ -126,6 +126,7 @@ impl Table {
                     together: false,
                     affinity: None,
                     ims: None,
+                    callee: None,
                 };
                 hops.push((availability != Availability::Open, hop));
             }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::operation::{self, Endpoint, Operation};
 use super::scope::Scope;
-use super::{applications, provisioning, users, versions};
+use super::{applications, cpl, provisioning, users, versions};
 
 const TENANT_TOKEN: &str = "tenant-token";
 
@@ -28,6 +28,7 @@ pub(super) async fn serve() -> impl IntoResponse {
 pub(super) fn all_endpoints() -> impl Iterator<Item = Endpoint> {
     [
         applications::endpoints(),
+        cpl::endpoints(),
         provisioning::endpoints(),
         users::endpoints(),
         versions::endpoints(),

@@ -27,6 +27,7 @@ mod chat;
 mod clocks;
 mod compressed;
 mod control;
+mod cpl;
 mod crossing;
 mod delivery;
 mod dial;

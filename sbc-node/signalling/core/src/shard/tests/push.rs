@@ -94,6 +94,35 @@ fn call(w: &mut World) {
 }
 
 #[test]
+fn the_timeout_of_a_cpl_script_runs_while_a_phone_wakes() {
+    let script = "<incoming><lookup source='registration'><success><proxy timeout='4'><noanswer>\
+                  <reject status='410'/></noanswer></proxy></success></lookup></incoming>";
+    for wakes in [false, true] {
+        let mut settings = with_push();
+        settings.calls.cpl_zone = Some(Arc::default());
+        let mut w = settings.begin();
+        super::cpl::store(&mut w, &[(super::hoster::Phone("bob@example.com"), script.to_owned())]);
+        register(&mut w, 1, PUSH);
+        w.input(Input::ConnClosed { flow: flow(1) });
+        call(&mut w);
+        let (id, _) = pushed(&mut w);
+        w.input(Input::Answered { id, reply: Reply::Pushed(true) });
+        w.ms(3_000);
+        expect_ringing(&mut w);
+        if wakes {
+            send_register(&mut w, 2, PUSH);
+            settle(&mut w);
+            assert!(w.all(Who::B).iter().any(Message::is_request), "{}", w.ladder);
+        }
+        w.ms(1_100);
+        assert_eq!(w.got(Who::A).status(), Some(410), "{}", w.ladder);
+        w.ms(60_000);
+        settle(&mut w);
+        assert!(w.core.calls().next().is_none());
+    }
+}
+
+#[test]
 fn rfc8599_a_call_wakes_a_phone_once_and_rings_when_it_registers() {
     let mut w = with_push().begin();
     let ok = register(&mut w, 1, PUSH);

@@ -394,5 +394,6 @@ fn hop(trunk: &Arc<Trunk>, peer: usize, numbers: Numbers, query: &RouteQuery<'_>
         together: false,
         affinity,
         ims: None,
+        callee: None,
     }
 }

@@ -148,6 +148,7 @@ impl Table {
                 together: false,
                 affinity: None,
                 ims: None,
+                callee: None,
             }
         });
         plan.targets.insert(0, first);
@@ -302,8 +303,17 @@ impl Table {
                 let chosen = None;
                 let together = false;
                 let trunk = trunk.clone();
-                let hop =
-                    Hop { trunk, peer, numbers, plain, chosen, together, affinity, ims: None };
+                let hop = Hop {
+                    trunk,
+                    peer,
+                    numbers,
+                    plain,
+                    chosen,
+                    together,
+                    affinity,
+                    ims: None,
+                    callee: None,
+                };
                 match availability {
                     Availability::Open => hops.push(hop),
                     Availability::Silent => silent.push(hop),
@@ -348,6 +358,7 @@ impl Table {
                     together: false,
                     affinity: None,
                     ims: None,
+                    callee: None,
                 });
             }
         }

@@ -110,6 +110,7 @@ impl Table {
             together: false,
             affinity: None,
             ims: None,
+            callee: None,
         };
         peers.into_iter().map(hop).collect()
     }
