@@ -9,7 +9,7 @@ use sbc_tests::net::stream_in;
 use sbc_tests::proc::Proc;
 use sbc_tests::three::LONG;
 use sbc_tests::wait_for;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::edge::{browser, tone};
 

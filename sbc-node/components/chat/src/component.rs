@@ -16,7 +16,7 @@ use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuery;
 use sbc_runtime::driver::{Driver, Inbox, Machine, Pace};
 use sbc_runtime::ports::Port;
-use sbc_runtime::users::next_record;
+use sbc_runtime::users::next_replicated_record;
 use sbc_runtime::{Activation, Assembly, Component, InForce};
 use sbc_store::lasting_rows::LastingRows;
 use sbc_store::users::Owner;
@@ -214,15 +214,19 @@ impl Directory for Config {
     }
 
     fn further_addresses(&self, aor: &str) -> Vec<Arc<str>> {
-        let user = self.registrar.as_ref().and_then(|registrar| registrar.users.owner(aor));
-        let addresses = user.iter().flat_map(|user| &user.aors);
-        addresses.filter(|it| ***it != *aor).map(|it| Arc::from(&**it)).collect()
+        let Some(users) = self.registrar.as_ref().map(|it| &it.users) else { return Vec::new() };
+        let addresses = users.owner(aor).into_iter().flat_map(|user| &user.aors);
+        // The phones at a shared address may belong to users outside the room.
+        addresses
+            .filter(|it| ***it != *aor && !users.is_shared(it))
+            .map(|it| Arc::from(&**it))
+            .collect()
     }
 
     fn next_holder(&self, aor: &str, former: Holder) -> Option<Holder> {
         let Holder { credentials, absent_since_ms } = former;
         let former = Owner { credentials, absent_since_ms, clock_offset_ms: None };
-        let Owner { credentials, absent_since_ms, .. } = next_record(self, aor, former)?;
+        let Owner { credentials, absent_since_ms, .. } = next_replicated_record(self, aor, former)?;
         Some(Holder { credentials, absent_since_ms })
     }
 }

@@ -128,8 +128,11 @@ impl Cluster {
     fn refuses(&mut self, sender: &str, text: &str, reason: &str) {
         let before = self.members();
         let (_, texts) = self.sends(sender, "chat-x", text);
-        let is_reason = |it: &str| it.starts_with(sender) && it.contains(reason);
-        assert!(matches!(&*texts, [only] if is_reason(only)), "{texts:?}");
+        // Eve has a second address.
+        let recipients = if sender == "eve" { vec!["105", sender] } else { vec![sender] };
+        let is_reason = |(it, to): (&String, &str)| it.starts_with(to) && it.contains(reason);
+        assert_eq!(texts.len(), recipients.len(), "{texts:?}");
+        assert!(texts.iter().zip(recipients).all(is_reason), "{texts:?}");
         assert_eq!(self.members(), before);
     }
 

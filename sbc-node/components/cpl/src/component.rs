@@ -112,7 +112,7 @@ impl Component for Cpl {
             let rows = self.store.get()?.rows.lock();
             let (aor, fault) = rows.faults.first_key_value()?;
             Some(format!(
-                "{} do not run on this node, such as that of {aor}: {fault}",
+                "scripts that do not run on this node: {}. The first belongs to {aor}: {fault}",
                 rows.faults.len()
             ))
         });

@@ -23,7 +23,7 @@ pub use self::cpl::{CheckedScript, CplScripts};
 pub use self::documents::LocalDocuments;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
-pub use self::owners::next_record;
+pub use self::owners::{next_record, next_replicated_record};
 use self::settings::Unstored;
 pub use self::tables::Replacement;
 use crate::assembly::Assembly;

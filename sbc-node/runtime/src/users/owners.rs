@@ -82,20 +82,39 @@ fn retention(
 
 /// The owner that a configuration gives an address.
 fn owner_in(config: &Config, aor: &str) -> Option<Owner> {
+    let owner = owner_with_credentials(config, aor)?;
+    Some(Owner { credentials: owner.credentials.filter(|_| !is_fixed(config, aor)), ..owner })
+}
+
+fn owner_with_credentials(config: &Config, aor: &str) -> Option<Owner> {
     let user = config.registrar.as_ref()?.users.owner(aor)?;
     let ha1 = user.md5.as_ref().or(user.sha256.as_ref());
-    let credentials = ha1.filter(|_| !is_fixed(config, aor)).map(|ha1| contact_key(ha1));
+    let credentials = ha1.map(|ha1| contact_key(ha1));
     Some(Owner { credentials, absent_since_ms: None, clock_offset_ms: None })
 }
 
 /// The next record of an address whose data a node without a cluster keeps on its disk; `None` if the data
 /// is to be deleted.
 pub fn next_record(config: &Config, aor: &str, record: Owner) -> Option<Owner> {
+    follow_record(config, aor, record, owner_in(config, aor))
+}
+
+/// Like [`next_record`], for a record that every node may write. A node that has not reloaded yet misses a new
+/// `[[user]]`, so such a user also gets its data back by its credentials.
+pub fn next_replicated_record(config: &Config, aor: &str, record: Owner) -> Option<Owner> {
+    follow_record(config, aor, record, owner_with_credentials(config, aor))
+}
+
+fn follow_record(
+    config: &Config,
+    aor: &str,
+    record: Owner,
+    present: Option<Owner>,
+) -> Option<Owner> {
     let user = UserId::new(aor);
     let Some(registrar) = config.registrar.as_ref().filter(|it| it.needs_entry(&user)) else {
         return Some(Owner { absent_since_ms: None, ..record });
     };
-    let present = owner_in(config, aor);
     if record.absent_since_ms.is_none() {
         // A user with time-limited credentials has never had an entry.
         let is_missed = record.credentials.is_some() || registrar.rules_out(&user);

@@ -56,10 +56,12 @@ impl Credit {
         // The target of a forwarded call is not the caller's choice, so the caller pays for what it has dialled.
         let is_forwarded =
             invite.has_forwarder() || invite.is_fallback() || paying_forwarder(invite).is_some();
-        if is_forwarded && self.dialled.is_some() {
-            return None;
-        }
-        let called = if is_forwarded { number_of(invite.dialled()) } else { target_of(invite) };
+        let called = match invite.steered_by_caller() {
+            _ if !is_forwarded => target_of(invite),
+            Some(steered) => number_of(steered),
+            None if self.dialled.is_some() => return None,
+            None => number_of(invite.dialled()),
+        };
         if self.dialled.as_ref() == Some(&called) {
             return None;
         }

@@ -136,6 +136,9 @@ impl ThirdParties {
             Inviter::Operator | Inviter::Tenant if is_user => RoomCallOwner::Callee,
             Inviter::Operator | Inviter::Tenant | Inviter::Bot => RoomCallOwner::Side,
         };
+        if coached.is_none() && matches!(owner, RoomCallOwner::Side) {
+            return Err(SupervisionRefusal::NoSide.into());
+        }
         // Without a tag, a later whisper must name its side.
         let coached = coached.and_then(|side| call.leg(side));
         let coached_tag = coached.map(|leg| leg.dialog().local_tag.clone()).unwrap_or_default();

@@ -88,7 +88,7 @@ pub enum SupervisionRefusal {
     NoThirdParty,
     #[error("one side of the call is a queue, a park slot or a mixer")]
     NoConversation,
-    #[error("name the side that is to hear the whisper")]
+    #[error("name the side that hears the whisper, or pays for the outside number")]
     NoSide,
     #[error("the node has no capacity for a further call and its mixing")]
     Full,

@@ -14,7 +14,7 @@ use sbc_cdr_words::read::{AttemptCause, Unusable};
 use sbc_files::names;
 use sbc_files::time::Utc;
 
-use crate::record::{Side, Stream};
+use crate::record::{Side, Stream, ThirdPartyStep};
 use crate::shown::ShownCall;
 
 pub use circumstances::{RegistrationEnd, banned, offline};
@@ -81,6 +81,8 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
     );
     if let Some(offer) = queue::offer(record) {
         story.more(offer);
+    } else if let Some(watched) = &record.third_party_of {
+        story.more(format!("The SBC made this call to add a third party to call {watched}."));
     } else if let Some(former) = &record.transfer_of {
         let by = record.user.as_ref().map(|user| format!(", for the user {user}"));
         story.more(format!("It was a transfer of call {former}{}.", by.unwrap_or_default()));
@@ -142,15 +144,33 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
         let after = record.setup_ms.map_or(String::new(), |ms| format!(" after {}", span(ms)));
         story.at(record.answered, format!("It was answered{after}."));
     }
-    for takeover in &record.takeovers {
-        story.at(Some(*takeover), "Another node took the call over.".to_owned());
-    }
+    let takeovers = record.takeovers.iter();
+    let mut events: Vec<Step> = takeovers
+        .map(|at| Step { at: Some(*at), text: "Another node took the call over.".to_owned() })
+        .chain(record.third_parties.iter().map(third_party_step))
+        .collect();
+    events.sort_by_key(|event| event.at.map(|at| at.0));
+    story.0.extend(events);
     story.at(record.ended, queue::end(record).unwrap_or_else(|| end(record)));
     if record.is_answered() {
         media(record, &mut story);
     }
     bot::course(record).into_iter().for_each(|line| story.more(line));
     story.0
+}
+
+fn third_party_step(step: &ThirdPartyStep) -> Step {
+    let ThirdPartyStep { party, by, .. } = step;
+    let text = match step.step.as_str() {
+        "invited" => format!("{by} invited {party} as a third party."),
+        "left" => format!("The third party {party} left, or did not answer."),
+        "refused" => {
+            let reason = step.reason.as_deref().unwrap_or("no reason is known");
+            format!("A request of {by} for a third party was refused: {reason}.")
+        }
+        mode => format!("The third party {party} is in the mode `{mode}`."),
+    };
+    Step { at: step.at, text }
 }
 
 /// Whether a target was tried after a user or a group had forwarded the call.
@@ -228,6 +248,10 @@ fn end(record: &ShownCall) -> String {
 pub fn unheard_sides(record: &ShownCall, stream: &Stream) -> Vec<Side> {
     // A caller that waits in a queue, or hears only a prompt of the SBC, has nobody to talk to.
     if !record.is_answered() || record.b.is_none() || record.wait_ms().is_some() {
+        return Vec::new();
+    }
+    // The mixer is not a sender, and a third party that listens may have muted its phone.
+    if record.third_party_of.is_some() {
         return Vec::new();
     }
     let mut unheard: Vec<Side> =

@@ -287,6 +287,15 @@ impl Facts {
         self.target_failed(self.attempt_on(leg, 487, Some(AttemptCause::Cancelled)), Some(leg));
     }
 
+    /// The targets that have just been cancelled have not answered in time.
+    pub(crate) fn cancelled_for_timeout(&mut self) {
+        let latest = self.attempts.iter_mut().rev();
+        for attempt in latest.take_while(|it| it.cause == Some(AttemptCause::Cancelled)) {
+            attempt.status = 408;
+            attempt.cause = Some(AttemptCause::NoAnswer);
+        }
+    }
+
     /// `leg` is the one that our INVITE has left by, whatever the 2xx names as its Contact.
     pub(crate) fn target_answered(&mut self, leg: &Leg, status: u16) {
         self.attempts.push(self.attempt_on(leg, status, None));

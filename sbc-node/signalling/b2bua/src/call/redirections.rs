@@ -82,6 +82,11 @@ pub(crate) struct Steerings {
 }
 
 impl Steerings {
+    /// The steering of the user that has dialled the call.
+    pub(crate) fn of_caller(&self) -> Option<&SteeringFrame> {
+        self.frames.first().filter(|frame| frame.active.side == super::SteeredSide::Caller)
+    }
+
     /// The time until the first of their rounds times out.
     pub(crate) fn time_left(&self, now: Instant) -> Option<Duration> {
         let until = self.frames.iter().filter_map(|frame| frame.active.round.until).min()?;

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
+use crate::sip::Message;
 use crate::user_id::UserId;
 
 /// The decisions of a service about one call, in the name of one user. The call owns it, and does not replicate it.
@@ -74,6 +75,8 @@ pub(crate) struct ActiveSteering {
     /// The reason in the Diversion header for the next targets (RFC 5806 §4).
     pub(crate) reason: &'static str,
     pub(crate) round: SteeredRound,
+    /// The INVITE for the latest target of a caller.
+    pub(crate) dialled: Option<Message>,
 }
 
 /// The terms of the targets that are being tried.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::call::{CallKey, Diverted, Facts, Leg, Setup, SteeredSide, SteeringTarget};
+use crate::call::{CallKey, Diverted, Facts, Leg, Owner, Setup, SteeredSide, SteeringTarget};
 use crate::call_id::CallId;
 use crate::contract::{Billing, EndCause, EndedBy, LegHistory, Obstacle, RecordingState, Replaced};
 use crate::dialog::Dialog;
@@ -363,12 +363,26 @@ impl<'a> OutgoingInvite<'a> {
 
     /// Whether the target is that of a user, group or trunk that forwards or transfers the call.
     pub fn has_forwarder(self) -> bool {
-        self.setup.search.redirections.forwarder.is_some()
+        self.forwarder().is_some()
     }
 
     /// The name of the trunk that pays for that forwarder, if it is prepaid, and the user there.
     pub fn prepaid_forwarder(self) -> Option<(&'a Arc<str>, Option<&'a UserId>)> {
-        self.setup.search.redirections.forwarder.as_ref()?.prepaid_account()
+        self.forwarder()?.prepaid_account()
+    }
+
+    /// A caller does not forward its call to the targets of its own steering.
+    fn forwarder(self) -> Option<&'a Owner> {
+        let search = &self.setup.search;
+        let forwarder = search.redirections.forwarder.as_ref()?;
+        let is_caller =
+            search.steerings.of_caller().is_some_and(|it| it.owner.user == forwarder.user);
+        (!is_caller).then_some(forwarder)
+    }
+
+    /// The INVITE for the latest target of the caller's own steering. It takes the place of the dialled one.
+    pub fn steered_by_caller(self) -> Option<&'a Message> {
+        self.setup.search.steerings.of_caller()?.active.dialled.as_ref()
     }
 
     /// Whether the target is the fallback of the call's route.

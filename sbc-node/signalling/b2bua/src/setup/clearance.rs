@@ -39,6 +39,13 @@ pub(super) struct Cleared {
     pub(super) controlled_route: Option<Arc<str>>,
 }
 
+impl Contact {
+    /// The party that sends another's call to this contact.
+    fn diverted_by(&self) -> Option<&Owner> {
+        self.forwarder.as_ref().filter(|_| self.initiation != Initiation::Dial)
+    }
+}
+
 impl Search {
     /// Takes a contact through the steps that are left. `None` if it waits for [`Dialer::contact_answered`].
     ///
@@ -58,14 +65,22 @@ impl Search {
                 return Ok(None);
             }
         }
-        let by = Originator::of_call(cx, call.a, &self.redirections, contact.forwarder.as_ref());
+        let by = Originator::of_call(cx, call.a, &self.redirections, contact.diverted_by());
         let user = contact.forwarder.as_ref().and_then(Owner::payer).map(Arc::from);
         if matches!(contact.clearance, Clearance::LookedUp) {
             if self.invite.wants_tls() {
                 let uri = secure::as_sips(cx, call.a, &contact.uri);
                 contact.uri = uri.ok_or_else(|| Refuse::new(480, ""))?.into();
             }
-            let invite = readdressed(cx, &by, &self.invite, &contact.uri)?;
+            // The number that a steered caller has dialled is translated and looked up already.
+            let dialled =
+                self.steerings.of_caller().map(|frame| &frame.origin.invite).filter(|it| {
+                    contact.initiation == Initiation::Dial && *it.request_uri_str() == *contact.uri
+                });
+            let invite = match dialled {
+                Some(invite) => invite.clone(),
+                None => readdressed(cx, &by, &self.invite, &contact.uri)?,
+            };
             contact.clearance = run_script(cx, call, &by, user.clone(), invite);
         }
         let Clearance::Decided { invite, decision, route } = &contact.clearance else {
@@ -103,7 +118,7 @@ impl Dialer<'_> {
         let redirections = &mut self.setup.search.redirections;
         let Some(Redirection::Contact(contact)) = redirections.left.last() else { return };
         let Clearance::Waiting { invite, route } = &contact.clearance else { return };
-        let by = Originator::of_call(cx, self.account.a, redirections, contact.forwarder.as_ref());
+        let by = Originator::of_call(cx, self.account.a, redirections, contact.diverted_by());
         let invite = invite.clone();
         let route = route.clone();
         let clearance = match (reply, ticket.take(), &mut cx.env.script) {

@@ -429,6 +429,10 @@ impl Search {
         self.redirections.forwarder = contact.forwarder.clone();
         self.redirections.rerouted_to = contact.rerouted_to.clone();
         self.redirections.member_ring = contact.member.map(|member| member.ring);
+        // A steering chooses its next step by the failure of this contact, and not by the 3xx that led here.
+        if !self.steerings.frames.is_empty() {
+            self.failure.take_if(|failure| failure.followed);
+        }
         self.hold_for_round(contact);
         Ok(())
     }

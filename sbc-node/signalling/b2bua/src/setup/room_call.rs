@@ -18,10 +18,10 @@ use crate::inbound::originator::public_number_of;
 use crate::inbound::permission::first_trunk;
 use crate::media::Side;
 use crate::message::uas::uas_dialog;
-use crate::message::wire;
+use crate::message::{numbers, wire};
 use crate::net::{Flow, INTERNAL, Transport, WAITING_ROOM};
 use crate::presence::uri_of;
-use crate::routing::{Permit, Plan, Trunk, TrunkConfig};
+use crate::routing::{Field, Permit, Plan, Trunk, TrunkConfig};
 use crate::script::Vars;
 use crate::service::{RoomCall, RoomCallOwner};
 use crate::sip::{
@@ -78,7 +78,8 @@ impl PreparedRoomCall {
         };
         let caller = caller_uri(cx, beside, order.side, order.owner)?;
         let from = NameAddr::new(&quote(order.label), &caller, "").to_string();
-        let invite = invite(cx, beside.hint, &uri, &from)?;
+        let mut invite = invite(cx, beside.hint, &uri, &from)?;
+        numbers::internationalise(&mut invite, &owner.trunk.config, &[Field::To]);
         Some(PreparedRoomCall { order, owner, room, invite, hint: beside.hint, group })
     }
 
@@ -124,8 +125,9 @@ impl PreparedRoomCall {
     }
 }
 
-/// The callee sees the party on `side` as its caller.
+/// The callee sees the party on `side` as its caller. A bot has only an internal address, so the other side stands in.
 fn caller_uri(cx: &Cx<'_>, call: CallView<'_>, side: Side, owner: RoomCallOwner) -> Option<String> {
+    let side = if call.leg(side)?.trunk.config.is_bot() { side.other() } else { side };
     let leg = call.leg(side)?;
     let uri = match (&leg.user, owner) {
         (Some(user), RoomCallOwner::Callee) => uri_of(user.aor()),

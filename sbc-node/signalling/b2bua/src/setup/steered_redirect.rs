@@ -5,14 +5,11 @@
 
 use std::collections::VecDeque;
 
-use super::clearance::{readdressed, trunk_of};
+use super::clearance::trunk_of;
 use crate::call::{
-    FinalRefusal, Initiation, RoundResult, SteeredSide, Steering, SteeringFrame, SteeringStep,
-    SteeringTarget,
+    FinalRefusal, RoundResult, SteeredSide, Steering, SteeringFrame, SteeringStep, SteeringTarget,
 };
-use crate::consult::Decision;
 use crate::env::Cx;
-use crate::inbound::originator::Originator;
 use crate::inbound::tenancy::are_apart;
 use crate::parts::Dialer;
 use crate::routing::{Redirects, RejectCause};
@@ -46,7 +43,9 @@ impl Dialer<'_> {
         let [frame] = &self.setup.search.steerings.frames[..] else { return false };
         // A caller dials the targets itself, under its own rules.
         if frame.active.side == SteeredSide::Caller {
-            return true;
+            let by = self.setup.originator_of(cx, self.account.a, frame);
+            let is_withheld = |uri| frame.is_hidden(cx, uri) || frame.is_emergency(cx, &by, uri);
+            return !targets.iter().any(|it| is_withheld(&it.uri));
         }
         // A 3xx would end the search of the party that has forwarded or transferred the call.
         let caller = self.account.a;
@@ -62,18 +61,15 @@ impl Dialer<'_> {
     fn may_show(&self, cx: &mut Cx<'_>, frame: &SteeringFrame, text: &str) -> bool {
         let Ok(uri) = UriRef::parse(text) else { return false };
         let trunk = &frame.owner.trunk;
-        // Topology hiding: the addresses of phones and of the peers of trunks stay inside.
-        let is_hidden = frame.active.learned.iter().any(|learned| **learned == *text)
-            && (uri.ip().is_some() || trunk_of(cx, trunk, uri).is_some());
-        if is_hidden || frame.phone_at(text).is_some() || frame.is_own_address(cx, text) {
+        let by = self.setup.originator_of(cx, self.account.a, frame);
+        if frame.is_hidden(cx, text)
+            || frame.is_own_address(cx, text)
+            || frame.is_emergency(cx, &by, text)
+        {
             return false;
         }
-        let redirections = &self.setup.search.redirections;
-        let by = Originator::of_call(cx, self.account.a, redirections, Some(&frame.owner));
-        let Ok(invite) = readdressed(cx, &by, &frame.origin.invite, text) else { return false };
-        let Ok(query) = by.query(cx, &invite) else { return false };
         let is_name = !uri.user_decoded().contains(|c: char| c.is_ascii_digit());
-        match by.route(cx, Initiation::Forward, &query, &Decision::None) {
+        match frame.route(cx, &by, text) {
             Err(refuse) => is_name && refuse.cause != Some(RejectCause::Blocked),
             Ok(plan) => {
                 // Only a user can dial an extension.
@@ -82,6 +78,16 @@ impl Dialer<'_> {
                 is_name || is_extension || trunk.config.redirects == Redirects::Pass
             }
         }
+    }
+}
+
+impl SteeringFrame {
+    /// Topology hiding: the addresses of phones and of the peers of trunks stay inside.
+    fn is_hidden(&self, cx: &Cx<'_>, text: &str) -> bool {
+        let is_inside =
+            |uri: UriRef<'_>| uri.ip().is_some() || trunk_of(cx, &self.owner.trunk, uri).is_some();
+        let is_learned = self.active.learned.iter().any(|learned| **learned == *text);
+        (is_learned && UriRef::parse(text).is_ok_and(is_inside)) || self.phone_at(text).is_some()
     }
 }
 

@@ -2,16 +2,21 @@
 
 use std::time::Duration;
 
+use super::clearance::{names_emergency, readdressed};
 use super::redirect::{diverting_uri, is_ours};
 use super::{loops, users};
 use crate::call::{
     CallAccount, Contact, Diverted, Initiation, Leg, Member, Redirection, Search, Setup,
     SteeredRound, SteeredSide, SteeringFrame, SteeringTarget,
 };
-use crate::env::Cx;
+use crate::consult::Decision;
+use crate::contract::AttemptCause;
+use crate::env::{Cx, Refuse};
+use crate::inbound::originator::Originator;
 use crate::parts::Dialer;
 use crate::registrar::LocatedContact;
 use crate::routing::{Permit, Plan};
+use crate::script::Hook;
 use crate::sip::UriRef;
 
 /// The targets that all steerings of one call may name. The phones of a callee count as one.
@@ -59,6 +64,15 @@ impl Dialer<'_> {
         search.redirections.forwarder = frame.origin.forwarder.clone();
         search.rung = None;
         self.account.facts.redirection_refused(None);
+        // The CDR shows the round as it shows a ring group or a forwarding.
+        if frame.active.side == SteeredSide::Callee && !contacts.is_empty() {
+            if count > 1 {
+                self.account.facts.group_called();
+            } else {
+                let trunk = frame.owner.trunk.name().clone();
+                self.account.facts.target_skipped(trunk, 480, AttemptCause::Forwarded);
+            }
+        }
         if count > 1 {
             let ring = cx.env.config.calls.ring_timeout;
             for (index, contact) in contacts.iter_mut().enumerate() {
@@ -81,17 +95,29 @@ impl Dialer<'_> {
 }
 
 impl Setup {
-    /// Leaves out the targets at which the call has been already. `a` is the leg of the caller.
-    fn sort_targets(&self, cx: &Cx<'_>, a: &Leg, targets: Vec<SteeringTarget>) -> SortedTargets {
+    /// The user of a steering, as the party that calls its targets. `a` is the leg of the caller.
+    pub(super) fn originator_of(&self, cx: &Cx<'_>, a: &Leg, frame: &SteeringFrame) -> Originator {
+        let forwarder = (frame.active.side == SteeredSide::Callee).then_some(&frame.owner);
+        Originator::of_call(cx, a, &self.search.redirections, forwarder)
+    }
+
+    /// Leaves out emergency numbers, and the targets at which the call has been already.
+    fn sort_targets(
+        &self,
+        cx: &mut Cx<'_>,
+        a: &Leg,
+        targets: Vec<SteeringTarget>,
+    ) -> SortedTargets {
         let mut sorted = SortedTargets::default();
         let Some(frame) = self.search.steerings.frames.last() else { return sorted };
         let SteeringFrame { active, owner, origin, .. } = frame;
         let contact = |how, uri| Contact::new(how, uri, owner.trunk.clone(), Some(owner.clone()));
+        let by = self.originator_of(cx, a, frame);
         for SteeringTarget { uri, .. } in targets {
+            if frame.is_emergency(cx, &by, &uri) {
+                continue;
+            }
             if active.side == SteeredSide::Caller {
-                // The number of a contact is translated, and that must not happen twice to the dialled one.
-                let is_dialled = *uri == *origin.invite.request_uri_str();
-                let uri = if is_dialled { self.named.request_uri_str().into() } else { uri };
                 sorted.contacts.push(contact(Initiation::Dial, uri));
                 continue;
             }
@@ -109,11 +135,39 @@ impl Setup {
                 sorted.contacts.push(Contact { diverted, ..contact(Initiation::Forward, uri) });
             }
         }
+        // Credit is reserved for one number: the last of those that ring together.
+        if owner.trunk.config.is_prepaid && sorted.contacts.len() > 1 {
+            // The operator's script may send any of them to another network.
+            let is_scripted = cx.env.script.as_ref().is_some_and(|it| it.has(Hook::Request));
+            let leaves = |plan: Plan| !plan.targets.iter().all(|hop| hop.trunk.config.users);
+            let is_charged = |contact: &mut Contact| {
+                is_scripted || frame.route(cx, &by, &contact.uri).is_ok_and(leaves)
+            };
+            let charged: Vec<Contact> = sorted.contacts.extract_if(.., is_charged).collect();
+            sorted.contacts.extend(charged.into_iter().next());
+        }
         sorted
     }
 }
 
 impl SteeringFrame {
+    /// Asks the routes about a target, without calling it.
+    pub(super) fn route(
+        &self,
+        cx: &mut Cx<'_>,
+        by: &Originator,
+        uri: &str,
+    ) -> Result<Plan, Refuse> {
+        let invite = readdressed(cx, by, &self.origin.invite, uri)?;
+        let query = by.query(cx, &invite)?;
+        by.route(cx, Initiation::Forward, &query, &Decision::None)
+    }
+
+    /// Only a person may decide to call an emergency number.
+    pub(super) fn is_emergency(&self, cx: &Cx<'_>, by: &Originator, uri: &str) -> bool {
+        UriRef::parse(uri).is_ok_and(|uri| names_emergency(cx, by, &self.origin.invite, uri))
+    }
+
     /// The contact of the callee's phone that a URI names.
     pub(super) fn phone_at(&self, uri: &str) -> Option<&str> {
         let uri = UriRef::parse(uri).ok()?;
@@ -163,10 +217,15 @@ impl Search {
         if contact.forwarder.as_ref().and_then(|by| by.user.as_ref()) != Some(&active.user) {
             return;
         }
+        if contact.initiation == Initiation::Dial {
+            active.dialled = Some(self.invite.clone());
+        }
         let is_internal = self.plan.targets.iter().all(|hop| hop.trunk.config.users);
         let keeps_permit = match (contact.initiation, contact.member) {
             (Initiation::Dial | Initiation::Forward, Some(_)) => !is_internal,
-            (Initiation::Dial, None) => is_internal,
+            (Initiation::Dial, None) => {
+                self.plan.targets.first().is_some_and(|hop| hop.trunk.config.users)
+            }
             (_, _) => false,
         };
         if keeps_permit {

@@ -97,6 +97,7 @@ impl Search {
                 learned: Vec::new(),
                 reason: "unconditional",
                 round: SteeredRound::default(),
+                dialled: None,
             },
             owner,
             origin: Rest {
@@ -241,6 +242,7 @@ impl Dialer<'_> {
             return false;
         };
         self.cancel_round(cx);
+        self.account.facts.cancelled_for_timeout();
         let search = &mut self.setup.search;
         while search.steerings.frames.len() > index + 1 {
             search.release_round(cx, &mut self.account);

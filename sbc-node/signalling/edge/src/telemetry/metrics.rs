@@ -156,7 +156,10 @@ impl CallMetrics {
         };
         let outcome = CallLabels {
             // The caller's trunk has delivered one call, however many agents are tried for it.
-            trunk_a: if cdr.billing.is_offer() { String::new() } else { cdr.a.trunk.to_string() },
+            trunk_a: match cdr.leg_from_trunk() {
+                Some(a) if !cdr.billing.is_offer() => a.trunk.to_string(),
+                Some(_) | None => String::new(),
+            },
             trunk_b: cdr.leg_to_trunk().map(|b| b.trunk.to_string()).unwrap_or_default(),
             class: class(cdr.status),
             ended_by,

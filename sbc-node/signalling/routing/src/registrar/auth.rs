@@ -239,6 +239,12 @@ impl Users {
         named.chain(others).filter_map(|name| self.get(name))
     }
 
+    /// Whether several users own an address of record.
+    pub fn is_shared(&self, aor: &str) -> bool {
+        let mut owners = self.owners(aor);
+        owners.next().is_some_and(|first| owners.any(|other| !std::ptr::eq(first, other)))
+    }
+
     /// The first address of the user that owns an address of record. It is the key of the user's
     /// settings.
     pub fn main_address<'a>(&'a self, aor: &'a str) -> &'a str {

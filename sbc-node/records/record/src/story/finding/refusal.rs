@@ -100,7 +100,7 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
                 "Your script or an application rejected the call with {} {}{detail}.",
                 record.status, record.reason
             ),
-            "Look there for the reason.".to_owned(),
+            "Look there for the reason. `sbcctl cpl show` prints the script of a user.".to_owned(),
         ),
         RejectCause::Identity => (
             format!(
@@ -120,7 +120,7 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
 
 /// Whether another party than the caller has chosen the target that was refused.
 fn is_sent_on(record: &ShownCall) -> bool {
-    record.transfer_of.is_some() || !record.attempts.is_empty()
+    record.transfer_of.is_some() || record.third_party_of.is_some() || !record.attempts.is_empty()
 }
 
 /// The party whose rules have refused the call.

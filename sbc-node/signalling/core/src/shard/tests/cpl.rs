@@ -10,7 +10,8 @@ use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{ComponentCommand, SharedState};
+use crate::consult::{Reply, ServiceQuery};
+use crate::contract::{AttemptCause, ComponentCommand, Input, SharedState};
 use crate::guard::OverLimit;
 use crate::registrar::UserSettings;
 use crate::routing::{CallLimits, CallerLimit, CallsBy, Redirects, RouteTarget};
@@ -404,6 +405,85 @@ fn no_outgoing_script_refuses_or_diverts_an_emergency_call() {
         c.dials(A100, "112");
         assert!(carrier_invite(&c).request_uri_str().starts_with("sip:112@"));
     }
+}
+
+#[test]
+fn no_script_sends_a_call_to_an_emergency_number() {
+    for node in ["<proxy/>", "<redirect/>"] {
+        let mut settings = settings();
+        settings.admission.emergency = vec!["112".into()];
+        settings.routes.insert(0, route(prefixes(&["112"]), to("pbx")));
+        settings.one.redirects = Redirects::Pass;
+        let scripts = [incoming(A100, &at(&["112"], node))];
+        let mut c = begin_with(settings, Services::default(), &scripts);
+        c.caller("100");
+        assert!(c.h.carrier_got().is_none(), "{}", c.h.w.ladder);
+        assert_refused(&mut c, 480);
+
+        store(&mut c.h.w, &[outgoing(A101, &instead("112", node))]);
+        assert_eq!(c.dials(A101, MOBILE), Some(480), "{}", c.h.w.ladder);
+    }
+}
+
+/// Grants all credit that is asked for. Returns the numbers, and for each whether a forwarder pays.
+fn grant_credit(c: &mut Centre) -> Vec<(String, bool)> {
+    let mut charges = Vec::new();
+    while let Some((id, ServiceQuery::Credit(charge))) = c.h.w.service_queries.pop_front() {
+        charges.push((charge.called.to_string(), charge.is_forwarder));
+        c.h.w.input(Input::Answered { id, reply: Reply::Credited(Ok(())) });
+    }
+    c.settle();
+    charges
+}
+
+#[test]
+fn a_prepaid_user_pays_once_for_the_number_that_its_script_calls() {
+    let begin = |script| {
+        let mut settings = settings();
+        settings.one.is_prepaid = true;
+        begin_with(settings, Services::default(), &[script])
+    };
+    let mut c = begin(outgoing(A100, &instead(MOBILE, "<proxy/>")));
+    c.dials(A100, "+4989123456");
+    assert_eq!(grant_credit(&mut c), [(MOBILE.to_owned(), false)]);
+    assert!(carrier_invite(&c).request_uri_str().contains(MOBILE));
+
+    let mut c = begin(outgoing(A100, &instead("101", "<proxy/>")));
+    c.h.set(A101, UserSettings { always: Some(MOBILE.into()), ..UserSettings::default() });
+    c.dials(A100, "+4989123456");
+    assert_eq!(grant_credit(&mut c), [("101".to_owned(), false), (MOBILE.to_owned(), true)]);
+
+    let mut c = begin(incoming(A100, &at(&[MOBILE, "+4989123456", "101"], "<proxy/>")));
+    c.caller("100");
+    assert_eq!(grant_credit(&mut c), [(MOBILE.to_owned(), true)]);
+    assert!(carrier_invite(&c).request_uri_str().contains(MOBILE));
+    assert!(!c.h.w.ladder.to_string().contains("+4989123456"));
+    assert_eq!(offers(&c), [0, 1, 0]);
+}
+
+#[test]
+fn the_cdr_shows_a_timeout_and_the_forwarding_after_it() {
+    let proxy =
+        format!("<proxy timeout='5'><noanswer>{}</noanswer></proxy>", instead("101", "<proxy/>"));
+    let mut c = begin(&[incoming(A100, &own_phones(&proxy))]);
+    c.caller("100");
+    c.responds(A100, 180);
+    c.wait_s(6);
+    c.responds(A101, 486);
+    assert_refused(&mut c, 486);
+    let causes = Vec::from_iter(c.h.w.cdrs[0].attempts.iter().map(|it| it.cause.clone()));
+    assert_eq!(causes, [Some(AttemptCause::NoAnswer), Some(AttemptCause::Forwarded), None]);
+}
+
+#[test]
+fn the_target_of_a_followed_302_chooses_the_output() {
+    let mut c = begin(&[incoming(A100, &own_phones(&telling_proxy("")))]);
+    c.caller("100");
+    let invite = c.invite(A100);
+    c.h.w.answer(Who::B, &invite, 302, "phone", "Contact: <sip:101@a.example>\n");
+    c.settle();
+    c.responds(A101, 486);
+    assert_refused(&mut c, 491);
 }
 
 #[test]
