@@ -304,15 +304,20 @@ fn a_moved_endpoint_is_found_and_goes_back_into_the_kernel() {
         // Packets from b go to the new address as soon as the old flow has left the kernel.
         bench.a.set_read_timeout(Some(Duration::from_millis(20))).expect("takes it");
         let deadline = Instant::now() + scaled(PATIENCE);
-        loop {
+        let mut buffer = [0; 2048];
+        let (last_sent, mut length) = loop {
             assert!(Instant::now() < deadline, "the new place hears nothing");
             let (_, data) = bench.packet();
             bench.b.send_to(&data, bench.to[1]).expect("sends");
-            if bench.a.recv(&mut [0; 2048]).is_ok() {
-                break;
+            if let Ok(length) = bench.a.recv(&mut buffer) {
+                break (data, length);
             }
-        }
+        };
         bench.a.set_read_timeout(Some(Duration::from_secs(2))).expect("takes it");
+        // If the relay was slow, that was an earlier packet, and the later ones are still to come.
+        while buffer[..length] != last_sent[..] {
+            length = bench.a.recv(&mut buffer).expect("the later packets follow");
+        }
         while waits(&old) {
             old.recv(&mut [0; 2048]).expect("it waits");
         }
